@@ -38,8 +38,11 @@ def test_every_package_belongs_to_a_layer() -> None:
     packages = {
         path.name.removesuffix(".py") for path in PACKAGE.iterdir() if not path.name.startswith(("_", "py.typed"))
     }
+    parts_of_deploy = {
+        f"deploy.{path.stem}" for path in (PACKAGE / "deploy").iterdir() if not path.name.startswith("_")
+    }
     # What is shipped for tests may know everything.
-    assert packages - {"testing"} <= ranked
+    assert (packages - {"testing", "deploy"}) | parts_of_deploy <= ranked
 
 
 def test_only_consensus_changes_the_state_of_a_peer() -> None:

@@ -13,8 +13,8 @@ from tests.web.in_process import OWNER, live_web_ui
 from tools.harness.servers.under_test import CHECKOUT
 from zkstore.cli.main import main
 from zkstore.client import OPEN_ACL, READ_ACL, Acl, connect, digest_acl
-from zkstore.control.folders.following import Follower, Task
-from zkstore.control.folders.versions import Versions
+from zkstore.deploy.follow.following import Follower, Task
+from zkstore.deploy.follow.versions import Versions
 from zkstore.model.acl import ALL
 from zkstore.model.record import acl_of
 

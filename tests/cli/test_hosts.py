@@ -10,9 +10,9 @@ from tests.client.recipes import offering
 from tests.client.recipes.mirror_servers import CLOSED, address, apache, clients, kind, shared  # noqa: F401
 from zkstore.cli.main import main
 from zkstore.client import connect, connect_blocking, host_tables
-from zkstore.model import hosts as judgement
-from zkstore.model.pushed_versions import PushedVersion
-from zkstore.model.reports import Kind, Report
+from zkstore.deploy.formats import hosts as judgement
+from zkstore.deploy.formats.pushed_versions import PushedVersion
+from zkstore.deploy.formats.reports import Kind, Report
 
 # ruff: noqa: F811
 

@@ -19,8 +19,8 @@ from zkstore.cli import push, undo
 from zkstore.client import Client, connect_blocking
 from zkstore.client.history import History
 from zkstore.control import local_servers
+from zkstore.deploy.formats import listing
 from zkstore.errors import ConnectionLossError
-from zkstore.model import listing
 from zkstore.model.acl import digest_id
 from zkstore.offline.inspection.overlay import Overlay
 from zkstore.testing.servers import Server

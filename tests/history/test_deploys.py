@@ -15,9 +15,9 @@ from zkstore.cli.diff import program as diff
 from zkstore.cli.inspect import program as inspect
 from zkstore.client import connect
 from zkstore.control import live_plans
-from zkstore.model import listing, trials
-from zkstore.model.reports import Answer, Report, Verdict
-from zkstore.model.trials import Change, Record, Step
+from zkstore.deploy.formats import listing, trials
+from zkstore.deploy.formats.reports import Answer, Report, Verdict
+from zkstore.deploy.formats.trials import Change, Record, Step
 from zkstore.restoring import planner, subtrees
 
 pytestmark = pytest.mark.trio

@@ -23,7 +23,7 @@ from tests.trials import require
 from tests.waiting import DEADLINE_S, until, wait_until
 from tools.harness.servers.process import ServerProcess
 from zkstore.client import connect, connect_blocking
-from zkstore.control.folders import local_folder, pushing
+from zkstore.deploy.push import local_folder, pushing
 from zkstore.testing.ports import free_ports
 
 pytestmark = pytest.mark.heavy

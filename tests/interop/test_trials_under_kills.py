@@ -16,8 +16,8 @@ from tests.interop.processes import ENVIRONMENT, ForkedProcess, run_zkstore
 from tests.trials import require
 from tests.waiting import wait_until
 from zkstore.client import connect_blocking
+from zkstore.deploy.formats.reports import Report
 from zkstore.errors import ZkStoreError
-from zkstore.model.reports import Report
 
 pytestmark = pytest.mark.heavy
 

@@ -15,11 +15,11 @@ from tests.storage.histories import SESSION, History, create, delete, open_sessi
 from tests.storage.secret_search import LONG_SECRET, PATH, SECRET, findings, holding, make, usual
 from tests.trials import trials
 from zkstore.common import failpoints
+from zkstore.deploy.formats.trials import offer_path
 from zkstore.errors import DiskFullError, StorageError
 from zkstore.model import record as records_
 from zkstore.model.forget_requests import ForgetRequest
 from zkstore.model.forgetting import ForgetTarget, placeholder
-from zkstore.model.trials import offer_path
 from zkstore.model.txns import CLOSE_SESSION, MULTI, CloseSessionTxn, MultiTxn, Txn
 from zkstore.storage.checked_json import ShutdownMarker
 from zkstore.storage.forgetting import forget, forget_offline

@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from tests.web.in_process import live_web_ui
+from zkstore.deploy.formats.pushed_versions import Listings
 from zkstore.history.deploys import RoutineReports
-from zkstore.model.pushed_versions import Listings
 from zkstore.web.writing.imported_acls import AclChoice
 
 LISTING = b'zkstore pushed\n{"czxid":0,"version":0,"group":"/hosts"}\n'

@@ -9,10 +9,10 @@ import pytest
 from tests.client.recipes.offering import give_turn, offer, push
 from tests.web.in_process import OWNER, LiveWebUi, live_web_ui
 from zkstore.client import Acl, host_tables
+from zkstore.deploy.formats.hosts import GRACE_S, Progress, Row, Table
+from zkstore.deploy.formats.reports import Report
+from zkstore.deploy.formats.trials import Step
 from zkstore.model.acl import ALL
-from zkstore.model.hosts import GRACE_S, Progress, Row, Table
-from zkstore.model.reports import Report
-from zkstore.model.trials import Step
 from zkstore.web import hosts
 
 CLOSED = (Acl(ALL, "ip", "10.0.0.1"),)

@@ -10,9 +10,9 @@ from tests.waiting import DEADLINE_S
 from tests.web.in_process import OWNER, live_web_ui
 from zkstore.client import OPEN_ACL, Acl, Client
 from zkstore.client.session.state import SessionState
+from zkstore.deploy.formats import listing
 from zkstore.history.access import HistoryAccess
 from zkstore.history.live_undo import LiveUndo
-from zkstore.model import listing
 from zkstore.model.acl import SUPER
 from zkstore.net.http import memory
 from zkstore.net.http.messages import HttpError

@@ -12,9 +12,9 @@ from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.terminal import counted
 from zkstore.client import Client, host_tables, internals
 from zkstore.client.chroot import Chroot
+from zkstore.deploy.formats.hosts import Line, Table
 from zkstore.errors import ClientError, ConfigError, ProtocolError, RequestError
 from zkstore.model import escaping
-from zkstore.model.hosts import Line, Table
 
 _EPILOG: Final = """\
 A host appears if it runs `zkstore follow --report GROUP`, or has a setting with report=GROUP. One that has died leaves

@@ -9,14 +9,14 @@ import anyio
 from zkstore.cli.common import terminal
 from zkstore.cli.common.terminal import counted
 from zkstore.client import Client, host_tables
-from zkstore.control.folders import pushing
-from zkstore.control.folders.pushing import Prepared, Push
-from zkstore.control.folders.trial import Hosts, State, Trial
-from zkstore.control.folders.trial_znodes import StoppedError, stop_trials
+from zkstore.deploy.formats.hosts import Arrival
+from zkstore.deploy.formats.reports import Report, head_count
+from zkstore.deploy.formats.trials import Step
+from zkstore.deploy.push import pushing
+from zkstore.deploy.push.pushing import Prepared, Push
+from zkstore.deploy.trial.trial import Hosts, State, Trial
+from zkstore.deploy.trial.trial_znodes import StoppedError, stop_trials
 from zkstore.model import escaping
-from zkstore.model.hosts import Arrival
-from zkstore.model.reports import Report, head_count
-from zkstore.model.trials import Step
 
 _NAMED_MAX: Final = 12
 

@@ -12,10 +12,11 @@ from zkstore.cli.common.screen import Screen
 from zkstore.cli.common.terminal import counted
 from zkstore.cli.shell.formatting import local_time
 from zkstore.common.durations import duration_text
-from zkstore.control.folders import globs, pushing
-from zkstore.control.folders.push_plan import Conflict, Kept, Plan, Step, Verb
-from zkstore.control.folders.pushing import Prepared, Push
-from zkstore.model import escaping, listing
+from zkstore.deploy.formats import listing
+from zkstore.deploy.push import globs, pushing
+from zkstore.deploy.push.push_plan import Conflict, Kept, Plan, Step, Verb
+from zkstore.deploy.push.pushing import Prepared, Push
+from zkstore.model import escaping
 from zkstore.model import zxid as zxids
 from zkstore.model.text_paths import parent_of
 

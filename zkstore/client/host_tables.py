@@ -1,4 +1,4 @@
-"""Reads a subtree and a group, and has `model.hosts` judge them. This needs only the right to read.
+"""Reads a subtree and a group, and has `deploy.formats.hosts` judge them. This needs only the right to read.
 
 The arguments are the client's paths. The tables have the servers' paths, which include any chroot.
 """
@@ -14,11 +14,11 @@ from zkstore.client.recipes.mirror import Mirror
 from zkstore.client.recipes.mirror_copy import Znode
 from zkstore.client.recipes.mirror_sources import Notifier
 from zkstore.client.recipes.protected import children_or_empty
+from zkstore.deploy.formats import hosts, trials
+from zkstore.deploy.formats.hosts import Arrival, Group, Patience, Progress, Subtree, Table
+from zkstore.deploy.formats.pushed_versions import Listings, Znodes
+from zkstore.deploy.formats.reports import Report
 from zkstore.errors import ClientError, NoAuthError, NoNodeError
-from zkstore.model import hosts, trials
-from zkstore.model.hosts import Arrival, Group, Patience, Progress, Subtree, Table
-from zkstore.model.pushed_versions import Listings, Znodes
-from zkstore.model.reports import Report
 from zkstore.model.text_paths import ancestors, parent_of
 
 

@@ -13,13 +13,13 @@ from typing import Final, NamedTuple
 
 from zkstore.client import new_acls
 from zkstore.client.client import Client
+from zkstore.deploy.formats.trial_listing import is_rewrite
 from zkstore.errors import NoAuthError, NodeExistsError, NoNodeError, StorageError
 from zkstore.history.deleted_records import DeletedRecords
 from zkstore.model import paths
 from zkstore.model import record as records_
 from zkstore.model.paths import parent_of
 from zkstore.model.text_paths import child_of
-from zkstore.model.trial_listing import is_rewrite
 from zkstore.restoring import (
     containers,
     interim_acls,

@@ -1,7 +1,8 @@
 """Recognises the txns of a deploy: the push itself, and the writes of its trial, which change no file.
 
 Undo looks through a trial's writes, and the web UI hides them. So a name alone proves nothing here: a value must fit
-too, and whatever the history cannot tell counts as an ordinary write. `model.trials` describes a trial's znodes.
+too, and whatever the history cannot tell counts as an ordinary write. `deploy.formats.trials` describes a trial's
+znodes.
 """
 
 from collections.abc import Callable
@@ -9,13 +10,14 @@ from contextlib import suppress
 from functools import cache, partial
 from typing import Final
 
+from zkstore.deploy.formats import listing, trial_listing, trials
+from zkstore.deploy.formats.listing import Header
+from zkstore.deploy.formats.reports import Report
 from zkstore.errors import StorageError
 from zkstore.history.past import History, PastTree
-from zkstore.model import listing, trial_listing, trials
-from zkstore.model.listing import Header
+from zkstore.model import offer_names
 from zkstore.model.paths import name_of, parent_of
 from zkstore.model.record import data_of, stat_of
-from zkstore.model.reports import Report
 from zkstore.model.txns import CloseSessionTxn, CreateTxn, DeleteTxn, MultiTxn, SetDataTxn, Txn, parts_of
 
 RECORD_PATH_PART: Final = b"/trials/trial-"
@@ -55,7 +57,7 @@ def is_trial_znode(path: bytes, data: bytes | None, owner: int) -> bool:
     with suppress(ValueError):
         if _is_record(path, owner):
             return bool(trials.Record.decode(data))
-        if trials.offered_file(path) is not None:
+        if offer_names.offered_file(path) is not None:
             return name_of(path).startswith(f"{trial}.".encode())
         return trials.Turn.decode(data).trial == trial
     return False

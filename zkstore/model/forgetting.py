@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 from zkstore.model import record as records_
 from zkstore.model import txns
-lazy from zkstore.model import trials
+lazy from zkstore.model import offer_names
 
 SCRATCH: Final = b"/zookeeper/forget-"
 """The prefix of scratch znodes, which hold random data.
@@ -57,7 +57,7 @@ class ForgetTarget(NamedTuple):
             return path.startswith(SCRATCH)
         if self._names(path):
             return True
-        file = trials.offered_file(path)
+        file = offer_names.offered_file(path)
         return file is not None and self._names(file)
 
     def _names(self, path: bytes) -> bool:
@@ -65,7 +65,7 @@ class ForgetTarget(NamedTuple):
 
     def may_occur_in(self, content: bytes) -> bool:
         """Return whether these raw bytes could mention a covered znode. This is a quick prefilter."""
-        return self.path in content or SCRATCH in content or trials.offer_suffix(self.path) in content
+        return self.path in content or SCRATCH in content or offer_names.offer_suffix(self.path) in content
 
 
 class _ChangeId(NamedTuple):

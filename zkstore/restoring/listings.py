@@ -10,10 +10,10 @@ header to its top and to the folders that it changes, which must not keep an ear
 from collections.abc import Mapping
 from contextlib import suppress
 
-from zkstore.model import listing
+from zkstore.deploy.formats import listing
+from zkstore.deploy.formats.trial_listing import is_rewrite
 from zkstore.model.record import acl_of, data_of, stat_of, with_stat
 from zkstore.model.text_paths import child_of, parent_of
-from zkstore.model.trial_listing import is_rewrite
 from zkstore.restoring import planner
 from zkstore.restoring.planner import Plan, RecordChange, StepVerb
 

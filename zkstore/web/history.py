@@ -4,6 +4,8 @@ from collections import deque
 from typing import Any, Final
 
 from zkstore.common.slicing import sorted_in_steps
+from zkstore.deploy.formats.json_values import encodable
+from zkstore.deploy.formats.trial_listing import is_only_rewritten
 from zkstore.errors import DamageError, NoNodeError, StorageError
 from zkstore.history import deploys, walk
 from zkstore.history.past import in_both
@@ -14,8 +16,6 @@ from zkstore.model import record as records_
 from zkstore.model import zxid as zxids
 from zkstore.model.escaping import MESSAGE_CHARACTERS_MAX, shorten
 from zkstore.model.integers import hex_text
-from zkstore.model.json_values import encodable
-from zkstore.model.trial_listing import is_only_rewritten
 from zkstore.model.txns import MultiTxn, SetDataTxn, Txn, parts_of
 from zkstore.offline.inspection import txn_listing, znode_versions
 from zkstore.offline.inspection.origins import OriginNotes

@@ -5,11 +5,12 @@ from contextlib import suppress
 from typing import Any, Final
 
 from zkstore.common.caches import drop_oldest
+from zkstore.deploy.formats import listing, trials
+from zkstore.deploy.formats.hosts import Group, Patience, Subtree, Table
+from zkstore.deploy.formats.pushed_versions import Listings
 from zkstore.errors import NoAuthError, NoNodeError, StorageError
-from zkstore.model import escaping, listing, trials
-from zkstore.model.hosts import Group, Patience, Subtree, Table
+from zkstore.model import escaping, offer_names
 from zkstore.model.paths import ancestors, join, parent_of
-from zkstore.model.pushed_versions import Listings
 from zkstore.model.record import data_of, stat_of
 from zkstore.model.stat import Stat
 from zkstore.web.reading import UserView
@@ -75,7 +76,7 @@ def _group(reader: UserView, path: str) -> Group:
     data, stat = own[path]
     znodes[path] = data, stat._replace(num_children=len(znodes) + len(hidden))
     for child in _children(reader, place.encode()) if place in znodes else ():
-        if trials.offered_file(child) is None:
+        if offer_names.offered_file(child) is None:
             znodes |= _readable(reader, child)
     return Group(path, znodes, hides_trials=place in hidden)
 

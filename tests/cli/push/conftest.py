@@ -13,7 +13,7 @@ from tests.interop.processes import ServerProcess
 from tests.offline.backup.apache_server import ApacheServer, require_apache
 from tests.waiting import DEADLINE_S
 from zkstore.cli.main import main
-from zkstore.model.reports import Report
+from zkstore.deploy.formats.reports import Report
 
 
 @pytest.fixture(scope="module", params=["zkstore", pytest.param("apache", marks=pytest.mark.heavy)])

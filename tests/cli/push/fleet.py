@@ -16,7 +16,7 @@ from tests.cli.push.steps import write
 from tests.interop.processes import ENVIRONMENT
 from tests.trials import require
 from tests.waiting import DEADLINE_S, wait_until
-from zkstore.model.reports import Report
+from zkstore.deploy.formats.reports import Report
 
 _RIGHTS = {"r": "read", "w": "write", "c": "create", "d": "delete", "a": "admin"}
 _ZKSTORE = (sys.executable, "-m", "zkstore")

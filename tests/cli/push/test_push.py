@@ -13,9 +13,9 @@ from tests.cli.push.steps import AS_OPS, BRIEFLY, OPS, WAIT, before_commit, offe
 from tests.interop.processes import ServerProcess
 from zkstore.cli import push as push_command
 from zkstore.cli.main import main
-from zkstore.control.folders import local_folder, pushing, tree_reading
+from zkstore.deploy.formats.hosts import Table
+from zkstore.deploy.push import local_folder, pushing, tree_reading
 from zkstore.errors import ConnectionLossError
-from zkstore.model.hosts import Table
 
 
 def test_a_preview_shows_lines_and_writes_nothing_and_apply_shows_only_names(push, program, folder):

@@ -16,7 +16,7 @@ from tests.trials import trials
 from tests.waiting import wait_until
 from zkstore.cli.main import main
 from zkstore.client import connect_blocking
-from zkstore.model import listing
+from zkstore.deploy.formats import listing
 from zkstore.testing.servers import Server
 
 TOP = "/shop"

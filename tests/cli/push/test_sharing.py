@@ -7,8 +7,8 @@ import pytest
 from kazoo.security import READ_ACL_UNSAFE
 
 from tests.cli.push.steps import AS_OPS, BRIEFLY, OPS, WAIT, before_commit, offered, write
-from zkstore.model import listing
-from zkstore.model.listing import Header
+from zkstore.deploy.formats import listing
+from zkstore.deploy.formats.listing import Header
 
 MERGE = ("--apply", "--merge", "limit")
 TIME = r"on \d{4}-\d\d-\d\d \d\d:\d\d:\d\d"

@@ -13,7 +13,7 @@ from tests.cli.push.fleet import REPORT, SHOP_ACL, Fleet, Host, acl, all_serve, 
 from tests.cli.push.steps import offered, write
 from tests.interop.processes import ServerProcess
 from tests.waiting import DEADLINE_S, wait_until
-from zkstore.model import trials
+from zkstore.deploy.formats import trials
 
 pytestmark = pytest.mark.heavy
 

@@ -22,8 +22,8 @@ from tests.interop.ensemble import Ensemble
 from tests.waiting import DEADLINE_MS, until, wait_until
 from tools.bench import programs
 from zkstore.client import connect
-from zkstore.model.reports import Verdict
-from zkstore.model.trials import Step
+from zkstore.deploy.formats.reports import Verdict
+from zkstore.deploy.formats.trials import Step
 
 pytestmark = pytest.mark.heavy
 

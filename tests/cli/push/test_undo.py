@@ -8,7 +8,7 @@ import pytest
 from tests.cli.push.steps import offered, write
 from zkstore.cli.main import main
 from zkstore.client import connect_blocking
-from zkstore.model import listing
+from zkstore.deploy.formats import listing
 from zkstore.testing.servers import Server
 
 PUSH = "push config /shop --apply"

@@ -1,11 +1,11 @@
 """The writes of a push and of its trial, one by one, for the tests of members."""
 
-from zkstore.model import listing, trial_listing, trials
-from zkstore.model.listing import Header
-from zkstore.model.pushed_versions import PushedVersion
-from zkstore.model.reports import Report
+from zkstore.deploy.formats import listing, trial_listing, trials
+from zkstore.deploy.formats.listing import Header
+from zkstore.deploy.formats.pushed_versions import PushedVersion
+from zkstore.deploy.formats.reports import Report
+from zkstore.deploy.formats.trials import Change, Record, Turn
 from zkstore.model.text_paths import ancestors
-from zkstore.model.trials import Change, Record, Turn
 
 
 async def push(client, top, files, label=None):

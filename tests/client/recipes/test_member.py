@@ -12,11 +12,11 @@ from tests.waiting import until
 from zkstore.client import READ_ACL, Acl, connect, digest_acl
 from zkstore.client.recipes.member import AbstainError, Member
 from zkstore.client.recipes.readings import Readings
+from zkstore.deploy.formats import trials
+from zkstore.deploy.formats.reports import Kind, Verdict
+from zkstore.deploy.formats.trials import Change, Step
 from zkstore.errors import NoAuthError
-from zkstore.model import trials
 from zkstore.model.acl import READ
-from zkstore.model.reports import Kind, Verdict
-from zkstore.model.trials import Change, Step
 
 # ruff: noqa: F811
 

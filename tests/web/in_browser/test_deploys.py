@@ -7,8 +7,8 @@ from playwright.sync_api import Browser, Page, expect
 from tests.client.recipes import offering
 from tests.web.browsers import WebUiServer, confirm, open_page
 from tests.web.pushers import write
-from zkstore.model.pushed_versions import PushedVersion
-from zkstore.model.reports import Report
+from zkstore.deploy.formats.pushed_versions import PushedVersion
+from zkstore.deploy.formats.reports import Report
 
 pytestmark = pytest.mark.heavy
 

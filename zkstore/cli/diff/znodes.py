@@ -6,7 +6,7 @@ from typing import Any, Final
 from zkstore.cli.common.acl_format import acl_text, acl_value
 from zkstore.cli.common.data_difference import data_difference
 from zkstore.cli.common.screen import Screen, data_value, path_text, preview
-from zkstore.model import listing
+from zkstore.deploy.formats import listing
 from zkstore.model import record as records_
 from zkstore.offline.inspection.diff import Aspect, ZnodeDifference
 

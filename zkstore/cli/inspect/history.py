@@ -20,9 +20,9 @@ from zkstore.cli.inspect.deleted import restore_command, server_of
 from zkstore.cli.inspect.summary import forgotten_text
 from zkstore.common.durations import duration_text
 from zkstore.consensus.membership import parse
+from zkstore.deploy.formats import listing
 from zkstore.errors import ConfigError, StorageError
 from zkstore.history import deletions
-from zkstore.model import listing
 from zkstore.model import zxid as zxids
 from zkstore.model.forgetting import ForgetTarget
 from zkstore.model.integers import hex_text, parse_long

@@ -1,7 +1,7 @@
 """A member's side of a deploy: it keeps a report in its group, hears of its turn, and reads what a push offers.
 
-`model.trials` describes a trial's znodes. A member watches only its own turn and its own report, so its requests do not
-grow with the group. What it does in its turn is its owner's business: a follower's, or a setting's.
+`deploy.formats.trials` describes a trial's znodes. A member watches only its own turn and its own report, so its
+requests do not grow with the group. What it does in its turn is its owner's business: a follower's, or a setting's.
 
 Paths in this module's arguments and results are the client's, without its chroot.
 """
@@ -23,13 +23,13 @@ from zkstore.client.recipes.protected import RecipeClient, in_any_session, retry
 from zkstore.client.recipes.report_group import ReportZnode
 from zkstore.client.session_lease import SessionLease
 from zkstore.client.transaction import in_batches
+from zkstore.deploy.formats import listing, trial_listing, trials
+from zkstore.deploy.formats.pushed_versions import Listings, PushedVersion, Znodes
+from zkstore.deploy.formats.reports import Answer, Kind, Report, Verdict
+from zkstore.deploy.formats.trials import Change, Record, Turn
 from zkstore.errors import ClientError, NoAuthError, NoNodeError, RequestError
-from zkstore.model import listing, trial_listing, trials
-from zkstore.model.pushed_versions import Listings, PushedVersion, Znodes
-from zkstore.model.reports import Answer, Kind, Report, Verdict
 from zkstore.model.stat import Stat
 from zkstore.model.text_paths import ancestors, is_within, parent_of
-from zkstore.model.trials import Change, Record, Turn
 
 _REFUSED_RETRY_S: Final = 5.0  # No server says when a client that it has refused may come back.
 _TEXT_CHARACTERS_MAX: Final = 500

@@ -10,13 +10,13 @@ from typing import Final, NamedTuple, Protocol
 
 import msgpack
 
+from zkstore.deploy.formats.trial_listing import is_rewrite
 from zkstore.errors import DamageError, StorageError
 from zkstore.model import record as records_
 from zkstore.model import zxid as zxids
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.paths import CONFIG, ROOT, name_of, parent_of
 from zkstore.model.sessions import closing_session_id
-from zkstore.model.trial_listing import is_rewrite
 from zkstore.model.txns import (
     CLOSE_SESSION,
     CREATE_SESSION,

@@ -17,6 +17,7 @@ from zkstore.common import pinned_modules
 
 RESTART_ADVICE: Final = "If the installation has changed since this server started, restart the server"
 _UNUSED_FOLDERS: Final = {"__pycache__", "cli", "control", "files", "manual", "native", "provisioning", "testing"}
+_DEPLOY_COMMANDS: Final = {"follow", "push", "trial"}  # Of `deploy`, a server uses only the formats.
 
 _static_files: dict[str, bytes] = {}
 _loaded: dict[str, ModuleType] = {}
@@ -26,7 +27,7 @@ def pin_release() -> None:
     """Read the modules that are not imported yet, and the web UI's files. All later imports use these copies."""
     root = zkstore.__path__[0]
     for folder, subfolders, names in os.walk(root):
-        subfolders[:] = set(subfolders) - _UNUSED_FOLDERS
+        subfolders[:] = set(subfolders) - _UNUSED_FOLDERS - _DEPLOY_COMMANDS
         package = "zkstore" + folder.removeprefix(root).replace("/", ".")
         for name in names:
             module = f"{package}.{name.removesuffix('.py')}".removesuffix(".__init__")

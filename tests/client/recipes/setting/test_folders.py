@@ -8,7 +8,7 @@ import pytest
 from tests.client.recipes.mirror_servers import CLOSED, address, apache, clients, kind, shared  # noqa: F401
 from tests.client.recipes.mirror_steps import run
 from zkstore.client import InvalidSettingError, connect_blocking
-from zkstore.model import listing
+from zkstore.deploy.formats import listing
 from zkstore.testing.servers import Server
 
 # ruff: noqa: F811

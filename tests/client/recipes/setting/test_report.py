@@ -13,10 +13,10 @@ from tests.client.recipes.mirror_steps import Dialler, run
 from tests.client.recipes.offering import give_turn, offer, push, reports
 from tests.waiting import DEADLINE_S, until
 from zkstore.client import READ_ACL, connect, host_tables
+from zkstore.deploy.formats import trials
+from zkstore.deploy.formats.reports import Verdict
+from zkstore.deploy.formats.trials import Change, Step
 from zkstore.errors import BadArgumentsError
-from zkstore.model import trials
-from zkstore.model.reports import Verdict
-from zkstore.model.trials import Change, Step
 
 # ruff: noqa: F811
 

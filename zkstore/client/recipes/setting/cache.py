@@ -25,7 +25,7 @@ from zkstore.client.recipes.setting.codec import text_of
 from zkstore.client.recipes.setting.threads import in_thread
 from zkstore.client.session.session import Session
 from zkstore.common import system
-from zkstore.model.pushed_versions import PushedVersion
+from zkstore.deploy.formats.pushed_versions import PushedVersion
 
 _MAGIC: Final = b"zkstore setting cache "
 _FIRST_LINE: Final = _MAGIC + b"1\n"

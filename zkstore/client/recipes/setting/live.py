@@ -33,6 +33,7 @@ from zkstore.client.recipes.setting.types import resolve_type
 from zkstore.client.recipes.setting.update import Update
 from zkstore.client.retrying import SESSION_ERRORS
 from zkstore.client.session.session import FIRST_CONNECTION_S, Session
+from zkstore.deploy.formats.listing import is_listing
 from zkstore.errors import (
     BadVersionError,
     ConnectionLossError,
@@ -45,7 +46,6 @@ from zkstore.errors import (
 )
 from zkstore.limits import FRAME_BYTES_MAX
 from zkstore.model.acl import OPEN_ACL, Acl
-from zkstore.model.listing import is_listing
 from zkstore.model.stat import wrap32
 from zkstore.model.text_paths import parent_of
 lazy from zkstore.client.recipes.setting.cache import SettingCache

@@ -14,9 +14,9 @@ from zkstore.client.recipes.member import AbstainError, Member, MemberClient, Ow
 from zkstore.client.recipes.mirror import Mirror
 from zkstore.client.recipes.mirror_copy import Znode
 from zkstore.client.recipes.setting.cache import SettingCache
+from zkstore.deploy.formats.reports import Kind, Verdict
+from zkstore.deploy.formats.trials import Change
 from zkstore.errors import InvalidSettingError, NoAuthError, ZkStoreError
-from zkstore.model.reports import Kind, Verdict
-from zkstore.model.trials import Change
 
 _log = logging.getLogger("zkstore.client.recipes.setting")
 

@@ -1,0 +1,29 @@
+"""The patterns of `push --merge` and `push --exclude`."""
+
+import pytest
+
+from zkstore.deploy.push.globs import Globs
+
+PATHS = [".env", "a.md", "d", "d/a.md", "d/e", "d/e/f", "e"]
+
+
+@pytest.mark.parametrize("top", ["/", "/shop"])
+@pytest.mark.parametrize(
+    ("pattern", "matches"),
+    [
+        ("*", PATHS),
+        ("*.md", ["a.md", "d/a.md"]),
+        ("/a.md", ["a.md"]),
+        ("./a.md", ["a.md"]),
+        ("d/*.md", ["d/a.md"]),
+        ("e", ["d/e", "d/e/f", "e"]),
+        ("d/", ["d", "d/a.md", "d/e", "d/e/f"]),
+        ("d/**/f", ["d/e/f"]),
+        ("e/f", []),
+        ("shop", []),
+    ],
+)
+def test_a_pattern_matches_as_in_gitignore_but_never_the_top(top, pattern, matches):
+    globs = Globs(top, [pattern])
+    assert [path for path in PATHS if f"{top.rstrip('/')}/{path}" in globs] == matches
+    assert top not in globs

@@ -1,0 +1,270 @@
+"""What a follower does on its host, without any server: check files, switch, run the command, heal, and go back."""
+
+import math
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import Final, NamedTuple
+
+import anyio
+from anyio.to_thread import run_sync as in_thread
+
+from zkstore.common import file_status
+from zkstore.deploy.follow import programs
+from zkstore.deploy.follow.contents import Files, FollowError
+from zkstore.deploy.follow.versions import Versions
+
+KILL_AFTER_S: Final = 300
+
+_CLEAN_INTERVAL_S_MIN: Final = 1.0
+
+
+class Programs(NamedTuple):
+    """What runs before and after a switch, and for how long at most."""
+
+    check: str | None = None
+    command: Sequence[str] = ()
+    kill_after_s: float = KILL_AFTER_S
+    health: str | None = None
+
+
+class Outcome(NamedTuple):
+    """The result of a step or an attempt. `may_pass` says whether its problem can end without a new state."""
+
+    problem: str = ""
+    may_pass: bool = False
+
+    def then(self, later: Outcome) -> Outcome:
+        """Return the result of both steps."""
+        problems = dict.fromkeys(filter(None, [self.problem, later.problem]))
+        return Outcome("; ".join(problems), self.may_pass or later.may_pass)
+
+
+class Applier:
+    """Applies files to `versions`, one step at a time. `say` gets a line for each switch.
+
+    Attributes:
+        files: the last good copy.
+        killed: why the command of the current version was killed, or "".
+        has_way_back: whether the host is in a turn, and would go back after a restart.
+    """
+
+    def __init__(self, versions: Versions, programs: Programs, pause_s: float, say: Callable[[str], None]) -> None:
+        self._versions = versions
+        self._programs = programs
+        self._say = say
+        self._pause_s = pause_s
+        self._pause_ends_s = -math.inf
+        self.files: Files | None = None
+        self._files_before_turn: Files | None = None
+        self.has_way_back = False
+        self._is_health_due = True
+        self._is_command_due = True  # An earlier follower may have been killed between a switch and the command.
+        self.killed = ""
+        self._switched = anyio.Event()
+
+    async def adopt(self) -> None:
+        """Take the copy that an earlier follower has left for the last good one. If it ended in a turn, go back."""
+        if self._versions.way_back() is not None:
+            await self.go_back()
+        with suppress(FollowError, OSError):  # The first attempt tells of these.
+            self.files = await in_thread(self._versions.current_files)
+        await self.heal()
+
+    async def update(self, files: Files, name: str) -> Outcome:
+        """Check the files of a state, and switch to them, unless they are live already."""
+        try:
+            if await in_thread(partial(self._versions.is_current, files, is_verified=files is self.files)):
+                self.files = files
+            else:
+                await self._check(files)
+                await self._switch(files)
+                self._say(f"switched {self._versions.folder} to {name}")
+            if not self.has_way_back:  # A failure may have left one behind, and a restart must not take it.
+                await in_thread(self._versions.drop_way_back)
+        except (FollowError, OSError) as error:
+            return self._failure(error)
+        return Outcome()
+
+    async def check(self, files: Files) -> Outcome:
+        """Check files, and switch nothing."""
+        try:
+            await in_thread(self._versions.check_room, files)
+            await self._check(files)
+        except (FollowError, OSError) as error:
+            return self._failure(error)
+        return Outcome()
+
+    def needs_healing(self) -> bool:
+        try:
+            return self.files is not None and not self._versions.is_in_place(self.files)
+        except FollowError, OSError:
+            return True
+
+    async def heal(self) -> Outcome:
+        """Write the last good copy again, if it needs that. It has passed its check before."""
+        if self.files is None or not self.needs_healing():
+            return Outcome()
+        try:
+            await self._switch(self.files)
+        except (FollowError, OSError) as error:
+            return self._failure(error)
+        self._say(f"wrote the last good copy to {self._versions.folder} again")
+        return Outcome()
+
+    # --- the command and the health check ---------------------------------------------------------
+
+    @property
+    def is_running_the_files(self) -> bool:
+        """Whether the live files have had their command, if they need one."""
+        return not (self._programs.command and (self._is_command_due or self.killed))
+
+    async def run_command(self) -> Outcome:
+        """Run the command, if the live files still need it."""
+        if not (self._is_command_due and self._programs.command and self._has_copy()):
+            return Outcome(self.killed)
+        self.killed = ""
+        try:
+            await self._run("the command", self._programs.command)
+        except programs.KilledError as error:  # A restart that is too slow would be cut short for ever.
+            self.killed = str(error)
+        except FollowError as error:
+            return self._failure(error)
+        finally:
+            self._begin_pause()
+        self._is_command_due = False
+        return Outcome(self.killed)
+
+    def want_health_check(self) -> None:
+        self._is_health_due = True
+
+    async def check_health(self) -> Outcome:
+        """Run the health check after the pause, unless it has passed since the last switch and command."""
+        if self._programs.health is None or not (self._is_health_due and self.is_running_the_files):
+            return Outcome()
+        if not self._has_copy():
+            return Outcome()
+        await self.pause()
+        try:
+            await self._run("the health check", ["/bin/sh", "-c", self._programs.health])
+        except FollowError as error:
+            return self._failure(error)
+        self._is_health_due = False
+        return Outcome()
+
+    @property
+    def is_pausing(self) -> bool:
+        """Whether a program may still be reading the files."""
+        return anyio.current_time() < self._pause_ends_s
+
+    async def pause(self) -> None:
+        await anyio.sleep_until(self._pause_ends_s)
+
+    def _begin_pause(self) -> None:
+        self._pause_ends_s = anyio.current_time() + self._pause_s
+        self._is_health_due = True
+
+    # --- the way back -----------------------------------------------------------------------------
+
+    async def keep_way_back(self) -> Outcome:
+        """Begin a turn: note on disk that the live files are the ones to go back to."""
+        if (outcome := await self.heal()).problem:
+            return outcome
+        try:
+            await in_thread(self._versions.keep_way_back)
+        except (FollowError, OSError) as error:
+            return self._failure(error)
+        self._files_before_turn, self.has_way_back = self.files, True
+        return Outcome()
+
+    async def drop_way_back(self) -> None:
+        self._files_before_turn, self.has_way_back = None, False
+        with suppress(OSError):  # The next update tries again, and tells.
+            await in_thread(self._versions.drop_way_back)
+
+    async def go_back(self) -> None:
+        """Switch to the files from before the turn, and run the command. The next attempt repeats what fails."""
+        versions, before = self._versions, self._files_before_turn
+        try:
+            # An earlier follower may have switched back, but ended before the command.
+            if not self.has_way_back or self.files != before:
+                await self.pause()
+                if await in_thread(versions.go_back):
+                    self._note_switch(before)
+                elif before is not None:
+                    await self._switch(before)
+                else:
+                    raise FollowError("somebody has deleted the version from before the trial")
+                self._say(f"switched {versions.folder} back to what it was before the trial")
+        except (FollowError, OSError) as error:
+            self._say(f"cannot go back: {self._failure(error).problem}")
+            self.has_way_back = False
+            return
+        await self.run_command()
+        await self.drop_way_back()
+
+    def leave_turn(self) -> None:
+        """Switch back at once, as the follower ends. The way back stays, so that the next one runs the command."""
+        if self.has_way_back:
+            with suppress(FollowError, OSError):
+                self._versions.go_back()
+
+    # --- steps ------------------------------------------------------------------------------------
+
+    async def _check(self, files: Files) -> None:
+        if self._programs.check is None:
+            return
+        try:
+            folder = await in_thread(self._versions.write_scratch, files)
+            await self._run("the check", ["/bin/sh", "-c", self._programs.check], folder)
+        finally:
+            with suppress(OSError), anyio.CancelScope(shield=True):
+                await in_thread(self._versions.delete_scratch)
+
+    async def _switch(self, files: Files) -> None:
+        versions = self._versions
+        await self.pause()
+        version = await in_thread(versions.add, files)
+        try:
+            with anyio.CancelScope(shield=True):  # An unused version would pass for the previous one.
+                await in_thread(versions.switch_to, version)
+        finally:
+            if versions.current() == version:  # That is also so if only the last sync has failed.
+                self._note_switch(files)
+
+    def _note_switch(self, files: Files | None) -> None:
+        self.files = files
+        self._is_command_due = True
+        self._begin_pause()
+        self._switched.set()
+
+    async def _run(self, what: str, command: Sequence[str], folder: Path | None = None) -> None:
+        await programs.run(what, command, folder=folder, limit_s=self._programs.kill_after_s, say=self._say)
+
+    def _has_copy(self) -> bool:
+        try:
+            return (current := self._versions.current()) is not None and file_status.exists(current)
+        except FollowError, OSError:
+            return False
+
+    def _failure(self, error: FollowError | OSError) -> Outcome:
+        if isinstance(error, OSError):
+            return Outcome(f"{self._versions.folder} cannot be written: {error.strerror or error}", may_pass=True)
+        return Outcome(str(error), may_pass=True)
+
+    async def clean(self) -> float | None:
+        """Delete the old versions that are due. Return the seconds until the next one is, or None."""
+        try:
+            return await in_thread(self._versions.clean, self._say)
+        except (FollowError, OSError) as error:
+            self._say(f"old versions stay until the next switch: {error}")
+            return None
+
+    async def keep_clean(self) -> None:
+        while True:
+            self._switched = anyio.Event()
+            due_in_s = await self.clean()
+            if due_in_s is None:
+                await self._switched.wait()
+            await anyio.sleep(max(due_in_s or 0, _CLEAN_INTERVAL_S_MIN))

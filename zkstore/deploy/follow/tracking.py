@@ -1,0 +1,205 @@
+"""Keeps a follower's files equal to PATH: takes the newest state, has it applied, and knows when to try again."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import Final
+
+import anyio
+
+from zkstore.client.recipes.mirror import Mirror
+from zkstore.client.recipes.readings import Reading, Readings
+from zkstore.deploy.follow.applying import Applier, Outcome
+from zkstore.deploy.follow.contents import NO_OFFER, Contents, Offered, UnreadableError, contents_of
+from zkstore.deploy.follow.reporting import Reporter
+from zkstore.deploy.follow.settling import Settling
+from zkstore.errors import ClientError, RequestError
+from zkstore.model.text_paths import parent_of
+lazy from zkstore.deploy.formats.pushed_versions import PushedVersion
+
+RETRY_S_MIN: Final = 1
+RETRY_S_MAX: Final = 60
+HEAL_INTERVAL_S: Final = 5.0
+
+_NAMING_S: Final = 1.0
+
+
+async def while_healing[T](wait: Callable[[], Awaitable[T]], heal: Callable[[], Awaitable[object]]) -> T:
+    """Await something that needs a server, and call `heal` now and then. That call is never cut short."""
+    end = anyio.Event()
+
+    async def keep_healing() -> None:
+        while not end.is_set():
+            with anyio.move_on_after(HEAL_INTERVAL_S):
+                await end.wait()
+            if not end.is_set():
+                await heal()
+
+    async with anyio.create_task_group() as tasks:
+        tasks.start_soon(keep_healing)
+        result = await wait()
+        end.set()
+    return result
+
+
+class Tracker:
+    """Applies the states of an open mirror. Methods that return a text return the problem, or "" after a success.
+
+    Attributes:
+        is_due: whether it is time for another attempt.
+    """
+
+    def __init__(
+        self, mirror: Mirror, applier: Applier, reporter: Reporter, say: Callable[[str], None], *, is_file: bool
+    ) -> None:
+        self._mirror = mirror
+        self._applier = applier
+        self._reporter = reporter
+        self._say = say
+        self._is_file = is_file
+        self._readings = Readings(mirror)
+        self._reading: Reading | None = None
+        self._computed: tuple[Reading, Contents] | None = None  # the last state that gave files without an offer
+        self._settling = Settling()
+        self._told_missing: frozenset[str] = frozenset()
+        self._retry_s: float = RETRY_S_MIN
+        self._retry_at_s = math.inf
+        self.is_due = False
+
+    # --- waiting ----------------------------------------------------------------------------------
+
+    async def wait(self) -> None:
+        """Wait until there is a new state, or it is time to retry or to heal. Cancelling this loses nothing."""
+        while not self.is_due:
+            with anyio.move_on_after(min(self._retry_at_s - anyio.current_time(), HEAL_INTERVAL_S)):
+                self._take(await anext(self._readings))
+                return
+            self.is_due = anyio.current_time() >= self._retry_at_s or self._applier.needs_healing()
+
+    async def sync(self) -> None:
+        """Wait until the next attempt has all that was written before this call, however long no server answers."""
+        self._take(await self.while_healing(self._readings.sync))
+
+    async def while_healing[T](self, wait: Callable[[], Awaitable[T]]) -> T:
+        async def heal() -> None:
+            await self._applier.heal()
+            await self._applier.run_command()
+
+        return await while_healing(wait, heal)
+
+    def _take(self, reading: Reading | None) -> None:
+        if reading is not None:
+            self._reading, self._retry_s, self.is_due = reading, RETRY_S_MIN, True
+
+    async def _settled(self, offered: Offered) -> tuple[Reading, Contents | ClientError]:
+        """Return the newest state and its contents, once no recursive delete seems to be under way."""
+        self._take(self._readings.take())
+        while self._reading is None:
+            self._take(await anext(self._readings))
+        while True:
+            contents = self._contents(self._reading, offered)
+            missing = contents.missing if isinstance(contents, Contents) else frozenset()
+            if not (left_s := self._settling.left_s(missing, anyio.current_time())):
+                break
+            with anyio.move_on_after(left_s):
+                self._take(await anext(self._readings))
+        if news := missing - self._told_missing:
+            self._say(f"going on without {_first_of(sorted(news))}, which somebody has deleted since the push")
+        if isinstance(contents, Contents):
+            self._told_missing = missing
+        return self._reading, contents
+
+    async def _next_to_apply(self, offered: Offered) -> tuple[Reading, Contents | ClientError]:
+        """Like `_settled`, but other files wait for the pause, and newer ones may arrive during that."""
+        reading, contents = await self._settled(offered)
+        if self._applier.is_pausing and isinstance(contents, Contents) and contents.files != self._applier.files:
+            await self._applier.pause()
+            reading, contents = await self._settled(offered)
+        self.is_due = False
+        return reading, contents
+
+    def _contents(self, reading: Reading, offered: Offered) -> Contents | ClientError:
+        """While at most locks change, this returns the same object, which spares an attempt most of its work."""
+        znodes = reading.snapshot.znodes
+        earlier, contents = self._computed if self._computed and offered == NO_OFFER else (None, None)
+        if not (earlier and contents and contents.differ_only_in_locks(earlier.snapshot.znodes, znodes)):
+            try:
+                contents = contents_of(znodes, self._mirror.path, is_file=self._is_file, offered=offered)
+            except ClientError as error:
+                return error
+        if offered == NO_OFFER:
+            self._computed = reading, contents
+        return contents
+
+    # --- attempts ---------------------------------------------------------------------------------
+
+    async def attempt(self) -> tuple[Reading, str]:
+        """Apply the newest state. Return it with the problem."""
+        reading, contents = await self._next_to_apply(NO_OFFER)
+        is_applied = isinstance(contents, Contents) and contents.files is self._applier.files
+        known = self._reporter.pushed if is_applied else None  # It is None too if no server has told it in time.
+        pushed = known or await self._reporter.version_of(reading)
+        outcome = await self._update(contents, f"the state of zxid {reading.snapshot.zxid:#x}", pushed)
+        return reading, await self._finish(outcome)
+
+    async def apply_path(self) -> str:
+        """Apply the newest state, and log and report the result."""
+        reading, problem = await self.attempt()
+        self._reporter.note_attempt(reading, problem)
+        return problem
+
+    async def apply_with_offer(self, offered: Offered, pushed: PushedVersion) -> str:
+        """Apply the newest state as the offered push would leave it. This is not PATH, so the report's zxid stays."""
+        problem = await self._finish(await self._update_to_offer(offered, pushed))
+        self._reporter.note_problem(problem)
+        return problem
+
+    async def check(self, offered: Offered) -> str:
+        """Check the files that the offered push would give, and switch nothing."""
+        _, contents = await self._settled(offered)
+        if isinstance(contents, Contents):
+            return (await self._applier.check(contents.files)).problem
+        return await self._refusal(contents)
+
+    async def switch_to_offer(self, offered: Offered, pushed: PushedVersion) -> str:
+        """Switch to the files that the offered push would give, and run the command. Nothing is repeated."""
+        self._retry_at_s = math.inf
+        problem = (await self._update_to_offer(offered, pushed)).problem or (await self._applier.run_command()).problem
+        await self._reporter.note_runs()
+        return problem
+
+    async def _update_to_offer(self, offered: Offered, pushed: PushedVersion) -> Outcome:
+        _, contents = await self._next_to_apply(offered)
+        return await self._update(contents, f"the trial of {pushed.text}", pushed)
+
+    async def _update(self, contents: Contents | ClientError, name: str, pushed: PushedVersion | None) -> Outcome:
+        if not isinstance(contents, Contents):
+            return Outcome(await self._refusal(contents))
+        outcome = await self._applier.update(contents.files, name)
+        if self._applier.files is contents.files:
+            self._reporter.pushed = pushed
+        return outcome
+
+    async def _finish(self, outcome: Outcome) -> str:
+        # Even if this state was refused, the last good copy may have vanished, or may still need its command.
+        if outcome.problem:
+            outcome = outcome.then(await self._applier.heal())
+        outcome = outcome.then(await self._applier.run_command())
+        await self._reporter.note_runs()
+        outcome = outcome.then(await self._applier.check_health())
+        self._retry_at_s = anyio.current_time() + self._retry_s if outcome.may_pass else math.inf
+        self._retry_s = min(2 * self._retry_s, RETRY_S_MAX)
+        return outcome.problem
+
+    async def _refusal(self, error: ClientError) -> str:
+        paths = []
+        if isinstance(error, UnreadableError):
+            with anyio.move_on_after(_NAMING_S), suppress(ClientError, RequestError):
+                paths = [path for path in await self._mirror.unreadable() if {path, parent_of(path)} & error.folders]
+        return f"you may not read {_first_of(paths)}" if paths else str(error)
+
+
+def _first_of(paths: list[str]) -> str:
+    return paths[0] + (f" and {len(paths) - 1} more" if paths[1:] else "")

@@ -1,0 +1,147 @@
+"""Which push a subtree's files come from, and in which group its hosts report, as its listings say.
+
+A push writes its label, its time and its group into each listing that it changes. The group's path includes any chroot.
+"""
+
+from collections.abc import Mapping
+from contextlib import suppress
+from datetime import UTC, datetime
+from typing import Final, NamedTuple
+
+from zkstore.deploy.formats import listing
+from zkstore.deploy.formats.json_values import encodable
+from zkstore.deploy.formats.listing import Header, Listing
+from zkstore.model import paths
+from zkstore.model.stat import Stat
+from zkstore.model.text_paths import ancestors, child_of, is_within
+
+type Znodes = Mapping[str, tuple[bytes | None, Stat]]
+"""The data and the Stat of znodes by their paths, as in a mirror."""
+
+_TIMES_MS: Final = range(253_402_300_800_000)  # until the year 10000
+
+
+class PushedVersion(NamedTuple):
+    """The push that some files come from.
+
+    Attributes:
+        label, time_ms: its `--label` and its time, if it had them.
+        is_edited: somebody else has written one of these files since.
+    """
+
+    label: str | None = None
+    time_ms: int | None = None
+    is_edited: bool = False
+
+    @property
+    def text(self) -> str:
+        """Its name for people: the label, or else the time in UTC. A label may have control characters."""
+        name = self.label
+        if not name and self.time_ms is not None:
+            name = f"{datetime.fromtimestamp(self.time_ms // 1000, UTC):%Y-%m-%dT%H:%M:%SZ}"
+        return (name or "unnamed") + (" (edited)" if self.is_edited else "")
+
+    def to_json(self) -> dict[str, object]:
+        return {"label": self.label, "time_ms": self.time_ms, "edited": self.is_edited}
+
+    @staticmethod
+    def from_json(fields: object) -> PushedVersion | None:
+        """Read what `to_json` gave. A damaged field counts as missing."""
+        if not isinstance(fields, dict):
+            return None
+        label, time_ms = fields.get("label"), fields.get("time_ms")
+        return PushedVersion(
+            encodable(label) if isinstance(label, str) else None,
+            time_ms if type(time_ms) is int and time_ms in _TIMES_MS else None,
+            fields.get("edited") is True,
+        )
+
+
+class Listings:
+    """The listings among some znodes of one moment. One of a later format counts as none."""
+
+    def __init__(self, znodes: Znodes) -> None:
+        self._znodes = znodes
+        self._listings: dict[str, Listing] = {}
+        self._edits_by_folder: dict[str, bool] = {}
+        for path, (data, _) in znodes.items():
+            with suppress(listing.ListingVersionError):
+                if found := listing.parse(path, data):
+                    self._listings[path] = found
+
+    def mark(self, path: str) -> str | None:
+        """Return a znode's mark in its parent's listing, or None if it is not listed."""
+        parent, name = _split(path)
+        return self._listings[parent].marks.get(name) if parent in self._listings else None
+
+    def is_listed_file(self, path: str) -> bool:
+        return listing.is_listed_file(self.mark(path), self._znodes[path][0])
+
+    def group_at(self, path: str) -> str | None:
+        """Return the group that the nearest listing at or above `path` names. The znodes must include those above."""
+        for folder in (path, *ancestors(path)):
+            found = self._listings.get(folder)
+            group = found.header.group if found and found.header else None
+            if group and is_path(group):
+                return group
+        return None
+
+    def version_at(self, path: str) -> PushedVersion | None:
+        """Return the last push in the subtree at `path`, or None if no listing tells.
+
+        A file or an empty folder has the version of the listing that names it, so give its parent too. That is the
+        last push to its folder, which has written the file or found it equal.
+        """
+        if path not in self._znodes:
+            return None
+        below = {} if self.is_listed_file(path) else self._headers_in(path)
+        if below:
+            return _version(below[self._last_of(below)], is_edited=any(map(self._has_edits, below)))
+        parent, name = _split(path)
+        if self.mark(path) is not None and (header := self._listings[parent].header):
+            return _version(header, is_edited=self._is_edited(parent, name))
+        return None
+
+    def _headers_in(self, top: str) -> dict[str, Header]:
+        return {path: each.header for path, each in self._listings.items() if each.header and is_within(path, top)}
+
+    def _last_of(self, headers: Mapping[str, Header]) -> str:
+        """Order by zxid, since the pushers' clocks may differ. But an undo or a restore gives old values new zxids."""
+        zxids = {path: zxid for path in headers if (zxid := self._pushed_zxid(path)) is not None}
+        if len(zxids) == len(headers):
+            return max(zxids, key=zxids.__getitem__)
+        return max(headers, key=lambda path: headers[path].time_ms or 0)
+
+    def _pushed_zxid(self, folder: str) -> int | None:
+        return self._listings[folder].pushed_zxid(self._znodes[folder][1])
+
+    def _has_edits(self, folder: str) -> bool:
+        if folder not in self._edits_by_folder:
+            self._edits_by_folder[folder] = any(self._is_edited(folder, name) for name in self._listings[folder].marks)
+        return self._edits_by_folder[folder]
+
+    def _is_edited(self, folder: str, name: str) -> bool:
+        """Only what is certain counts. A missing file may be unreadable, and after an undo only digests can tell."""
+        znode = self._znodes.get(child_of(folder, name))
+        if znode is None or listing.is_listing(znode[0]):
+            return False
+        mark = self._listings[folder].marks[name]
+        if listing.is_digest(mark):
+            return mark != listing.digest_mark(znode[0])
+        zxid = self._pushed_zxid(folder)
+        return zxid is not None and znode[1].mzxid > zxid
+
+
+def _version(header: Header, *, is_edited: bool) -> PushedVersion | None:
+    # Any writer of a listing may put any number there, so it gets the checks of a report.
+    return PushedVersion.from_json(PushedVersion(header.label, header.time_ms, is_edited).to_json())
+
+
+def is_path(text: str) -> bool:
+    """Return whether a znode can have this path."""
+    return not paths.invalid_reason(text.encode(errors="surrogatepass"))
+
+
+def _split(path: str) -> tuple[str, str]:
+    parent, _, name = path.rpartition("/")
+    return parent or "/", name

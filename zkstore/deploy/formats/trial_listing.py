@@ -1,0 +1,88 @@
+"""A trial's rewrite of a listing, which proves to the hosts that the offer's author may write in that folder.
+
+The rewrite stays even if the trial fails, so it must mean nothing:
+
+- Each file remains push's or another writer's, as it was. The header's `zxid` keeps the old bound.
+- A listing that an undo or a restore has written remains one.
+- Undo and the web UI can recognise it, and look through it at the last deploy.
+"""
+
+from collections.abc import Container, Iterable
+from typing import Final
+
+from zkstore.deploy.formats import listing
+from zkstore.deploy.formats.listing import Header, Listing
+from zkstore.model.record import data_of, stat_of
+from zkstore.model.stat import Stat
+from zkstore.model.text_paths import ancestors
+
+_NO_VERSION: Final = -1
+
+
+def folders_to_rewrite(changed: Iterable[str], existing: Container[str]) -> set[str]:
+    """Return the nearest existing znode above each changed path. The offering txn must set all of them."""
+    nearest = (next((folder for folder in ancestors(path) if folder in existing), None) for path in changed)
+    return {folder for folder in nearest if folder is not None}
+
+
+def is_plain_file(data: bytes | None, stat: Stat) -> bool:
+    """Return whether a znode counts as missing in `folders_to_rewrite` if the offer turns it into a folder.
+
+    Its rewrite would look like an edit. And who may write its parent may offer any value for it anyway.
+    """
+    return not stat.num_children and not listing.is_listing(data)
+
+
+def rewritten(path: str, data: bytes | None, stat: Stat) -> bytes | None:
+    """Return the value that a trial gives this folder, in a set that checks `stat.version`.
+
+    A value that is no listing stays as it is. Raises ListingVersionError.
+    """
+    found = listing.parse(path, data)
+    if found is None or not found.marks:
+        return data
+    zxid, old, new = found.pushed_zxid(stat), found.header, Header.after_write(stat)
+    if zxid is not None:  # Listing 1 cannot keep a bound, so it becomes listing 2.
+        header = (old or new)._replace(czxid=new.czxid, version=new.version, zxid=zxid)
+        return listing.encode_version_2(found.marks, header)
+    if old is not None and old.czxid == new.czxid and old.version >= new.version:
+        # It was copied from another history, and sets would count the folder's version up to it.
+        return listing.encode_version_2(found.marks, old._replace(version=_NO_VERSION))
+    return data
+
+
+def is_rewrite(before: bytes | None, after: bytes | None) -> bool:
+    """Return whether `after` is the listing `before`, as any number of trials would have rewritten it.
+
+    A push's own write is none, even with the same names. Equal listings count; other values never do.
+    """
+    try:
+        old, new = listing.parse("", before), listing.parse("", after)
+    except listing.ListingVersionError:
+        return False
+    if old is None or new is None:
+        return False
+    if before == after:
+        return True
+    if new.header is None or (new.header.zxid is None and new.header.version != _NO_VERSION):
+        return False
+    return old.marks == new.marks and _notes(old) == _notes(new)
+
+
+def is_only_rewritten(before: bytes | None, after: bytes | None) -> bool:
+    """Like `is_rewrite`, for two records of a folder. Their Stats also reveal a push that was undone in between."""
+    if before is None or after is None or not is_rewrite(data_of(before), data_of(after)):
+        return False
+    old, new = stat_of(before), stat_of(after)
+    is_later_version = (old.czxid, old.ctime_ms) == (new.czxid, new.ctime_ms) and old.mzxid < new.mzxid
+    return is_later_version and _bound(before) == _bound(after)
+
+
+def _bound(folder: bytes) -> int | None:
+    found = listing.parse("", data_of(folder))
+    return found.pushed_zxid(stat_of(folder)) if found and found.marks else None
+
+
+def _notes(found: Listing) -> tuple[object, ...]:
+    header = found.header or Header(0, 0)
+    return header.label, header.time_ms, header.group

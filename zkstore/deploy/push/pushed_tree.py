@@ -1,0 +1,71 @@
+"""The znodes of a pushed subtree as they were read, and what their listings say of each. It does no I/O."""
+
+from collections import defaultdict
+
+from zkstore.client.recipes.mirror_copy import Znode
+from zkstore.deploy.formats import listing
+from zkstore.deploy.formats.listing import Listing
+from zkstore.model.text_paths import parent_of
+
+
+def name_of(path: str) -> str:
+    return path.rpartition("/")[2]
+
+
+class PushedTree:
+    """A subtree, or as much of it as its reader needed.
+
+    Attributes:
+        znodes: those that were read, parents first.
+        unreadable: the paths of those that the user may not read.
+        opened: the paths of those whose children were read.
+    """
+
+    def __init__(self, top: str, *, has_listings: bool = True) -> None:
+        """Without `has_listings`, no name counts as listed."""
+        self.top = top
+        self.znodes: dict[str, Znode] = {}
+        self.unreadable: set[str] = set()
+        self.opened: list[str] = []
+        self._has_listings = has_listings
+        self._children: defaultdict[str, list[str]] = defaultdict(list)
+        self._listings: dict[str, Listing | None] = {}
+
+    def add(self, path: str, znode: Znode | None) -> None:
+        """Add a znode after its parent. None stands for one that the user may not read."""
+        if znode is None:
+            self.unreadable.add(path)
+        else:
+            self.znodes[path] = znode
+        if path != self.top:
+            self._children[parent_of(path)].append(path)
+
+    def children(self, path: str) -> list[str]:
+        """Return the paths of the children that were added, also of unreadable ones."""
+        return self._children.get(path, [])
+
+    def listing(self, path: str) -> Listing | None:
+        """Return the listing that a znode holds, if any. Raises ListingVersionError, as all methods below do."""
+        if path not in self._listings:
+            znode = self.znodes.get(path)
+            self._listings[path] = listing.parse(path, znode.data) if znode and self._has_listings else None
+        return self._listings[path]
+
+    def mark(self, path: str) -> str | None:
+        """Return a znode's mark in its parent's listing, or None if it is not listed."""
+        found = None if path == self.top else self.listing(parent_of(path))
+        return None if found is None else found.marks.get(name_of(path))
+
+    def is_listed_file(self, path: str) -> bool:
+        return listing.is_listed_file(self.mark(path), self.znodes[path].data)
+
+    def is_pushed(self, path: str) -> bool:
+        """Return whether a file has the value that a push gave it."""
+        parent = parent_of(path)
+        found = self.listing(parent)
+        return found is not None and found.is_pushed(name_of(path), *self.znodes[path], self.znodes[parent].stat)
+
+    def is_put_back(self, folder: str) -> bool:
+        """Return whether a folder has a listing that something other than a push has written."""
+        found = self.listing(folder)
+        return found is not None and found.pushed_zxid(self.znodes[folder].stat) is None

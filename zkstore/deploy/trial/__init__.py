@@ -1,0 +1,5 @@
+"""The pusher's side of a trial, in which the hosts try a push before it is written.
+
+Start with `trial_plan`, which decides who goes when. `trial_znodes` tells the hosts, and `trial` runs both.
+A follower's side is in `deploy.follow`.
+"""

@@ -1,0 +1,261 @@
+"""What a trial decides: whom it waits for, who is asked, who switches next, and when it stops. It does no I/O.
+
+A trial asks in rounds. In the first, all members whose files change check the offer. In each later one, a wave of the
+followers that have passed the check switches to it. This is what counts of a member that was asked:
+
+    it                  a program     a follower that checks     a follower that switches
+    passes              vouches       waits for its wave         vouches
+    abstains            is left out   is left out                is left out
+    fails               STOP          STOP                       STOP
+    fails, as before    is left out if a member with the same path has passed that step; otherwise STOP
+    leaves the group    is ignored    is ignored                 STOP, also after it has passed
+    is silent too long  is left out   fails                      fails
+
+A trial also stops once fewer members remain than the user expects. All paths here include any chroot.
+"""
+
+from collections import Counter
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from typing import Final, NamedTuple
+
+from zkstore.deploy.formats import reports
+from zkstore.deploy.formats.reports import Answer, Kind, Report, Verdict
+from zkstore.deploy.formats.trials import Step
+from zkstore.model.text_paths import ancestors, is_within
+
+type Members = Mapping[str, Report]
+"""The present reports of a group, by their ids. One without an id has some other unique key."""
+
+_SILENT: Final = "it has not answered within --timeout"
+# No server tells a host of a turn that it may not read.
+_SILENT_AT_CHECK: Final = f"{_SILENT}; it is busy, or may not read `trials` in its group"
+
+
+class Ask(NamedTuple):
+    """Give these members a turn, and call `Rounds.note_turns`."""
+
+    step: Step
+    members: list[Report]
+
+
+class Wait(NamedTuple):
+    """Somebody has not answered yet."""
+
+
+class Commit(NamedTuple):
+    """The trial has passed."""
+
+
+class Stop(NamedTuple):
+    reasons: list[str]
+
+
+type Decision = Ask | Wait | Commit | Stop
+
+
+def overlap(one: str, other: str) -> bool:
+    return is_within(one, other) or is_within(other, one)
+
+
+def related(members: Members, top: str) -> list[Report]:
+    """Return the members that `--wait` counts for a push to `top`."""
+    return [
+        each
+        for each in members.values()
+        if is_within(each.path, top) or (each.kind is Kind.FOLLOWER and is_within(top, each.path))
+    ]
+
+
+def concerned(members: Members, changed: Collection[str]) -> list[Report]:
+    """Return the members that take turns, and whose own files change. A program has only the one at its path."""
+    above = {folder for path in changed for folder in ancestors(path)}
+    return [
+        each
+        for each in members.values()
+        if _takes_turns(each) and (each.path in changed or (each.kind is Kind.FOLLOWER and each.path in above))
+    ]
+
+
+def _takes_turns(member: Report) -> bool:
+    """A follower with a problem before its first attempt may not read its path, and would never answer."""
+    is_locked_out = member.kind is Kind.FOLLOWER and member.problem and not member.session_id
+    return bool(member.id) and not is_locked_out
+
+
+def must_queue(top: str, earlier_top: str, members: Members) -> bool:
+    """Return whether two pushes share a path or a member. A member has only one turn at a time."""
+    return overlap(top, earlier_top) or any(
+        each.kind is Kind.FOLLOWER and is_within(top, each.path) and is_within(earlier_top, each.path)
+        for each in members.values()
+    )
+
+
+def next_wave(waiting: Sequence[Report], passed: Sequence[Report], everybody: Sequence[Report]) -> list[Report]:
+    """Choose as many as have passed, but at least one and at most a quarter: of all, and of each followed path."""
+    passed_at = Counter(each.path for each in passed)
+    room_at = {path: _wave_size(passed_at[path], total) for path, total in Counter(e.path for e in everybody).items()}
+    room = _wave_size(len(passed), len(everybody))
+    wave: list[Report] = []
+    for each in sorted(waiting, key=lambda each: passed_at[each.path] > 0):  # A path that nobody has tried goes first.
+        if room_at[each.path] and len(wave) < room:
+            room_at[each.path] -= 1
+            wave.append(each)
+    return wave
+
+
+def _wave_size(passed: int, total: int) -> int:
+    return max(1, min(passed, total // 4))
+
+
+class _Turns:
+    """The members that were asked for one step, by their ids, and what they have answered."""
+
+    def __init__(self) -> None:
+        self.asked: dict[str, Report] = {}
+        self.zxids: dict[str, int] = {}
+        self.answers: dict[str, Answer] = {}
+
+    def hear(self, members: Members) -> None:
+        """Take each member's newest answer to its turn. An answer outlasts its member."""
+        for key, zxid in self.zxids.items():
+            if key in members and (answer := members[key].answer) and answer.turn_zxid == zxid:
+                self.answers[key] = answer
+
+    def silent(self, members: Members) -> list[Report]:
+        return [each for key, each in self.asked.items() if key in members and key not in self.answers]
+
+    def with_verdict(self, verdict: Verdict) -> list[Report]:
+        return [
+            each for key, each in self.asked.items() if key in self.answers and self.answers[key].verdict is verdict
+        ]
+
+    def objections(self, *, is_round_over: bool) -> list[str]:
+        """Until a round is over, another member may still pass, and so excuse one that was failing before."""
+        vouched = {each.path for each in self.with_verdict(Verdict.PASSED)}
+        found = []
+        for each in self.with_verdict(Verdict.FAILED):
+            answer = self.answers[each.id]
+            if not answer.was_failing:
+                found.append(f"{each.name}: {answer.reason}")
+            elif is_round_over and each.path not in vouched:
+                found.append(f"{each.name}: {answer.reason} (it was failing before, too)")
+        return found
+
+
+class Rounds:
+    """The decisions of one trial, which changes the `changed` paths below `top`, and needs `count` members.
+
+    Call `decide` at the start, after `note_turns`, and whenever the members change, until it commits or stops.
+
+    Attributes:
+        waves: the followers that were asked to switch.
+        left_out: a sentence on each member that neither passes nor stops the trial, after its round.
+    """
+
+    def __init__(self, top: str, changed: Collection[str], count: int) -> None:
+        self._top = top
+        self._changed = changed
+        self._count = count
+        self._checks = _Turns()
+        self._switches = _Turns()
+        self._step: Step | None = None
+        self._programs: dict[str, Report] = {}
+        self.waves: list[list[Report]] = []
+        self.left_out: dict[str, str] = {}
+
+    def decide(self, members: Members, *, is_overdue: bool = False) -> Decision:
+        """`is_overdue` says that the time for the present round is over."""
+        self._checks.hear(members)
+        self._switches.hear(members)
+        turns = self._turns_of(self._step)
+        if is_overdue:
+            self._fail_silent_followers(turns, members)
+        silent = turns.silent(members)
+        if reasons := [*turns.objections(is_round_over=is_overdue or not silent), *self._losses(members)]:
+            return Stop(list(dict.fromkeys(reasons)))  # A program's workers all say the same.
+        if silent and not is_overdue:
+            return Wait()
+        self._leave_out(turns, silent)
+        return self._next_round(members)
+
+    def note_turns(self, members: Iterable[Report], zxid: int) -> None:
+        """Note that these members of the last `Ask` got their turns in the txn `zxid`."""
+        self._turns_of(self._step).zxids |= {each.id: zxid for each in members}
+
+    def _turns_of(self, step: Step | None) -> _Turns:
+        return self._switches if step is Step.SWITCH else self._checks
+
+    def _fail_silent_followers(self, turns: _Turns, members: Members) -> None:
+        """Answer for them. A host whose command always hangs is then excused like one whose command always fails."""
+        for each in turns.silent(members):
+            if each.kind is Kind.FOLLOWER:
+                check = self._checks.answers.get(each.id)
+                reason, was_failing = (_SILENT, check.was_failing) if check else (_SILENT_AT_CHECK, bool(each.problem))
+                turns.answers[each.id] = Answer(turns.zxids[each.id], Verdict.FAILED, reason, was_failing)
+
+    def _losses(self, members: Members) -> list[str]:
+        gone = [each for key, each in self._switches.asked.items() if key not in members]
+        found = [f"{each.name} has left the group in its trial" for each in gone]
+        present = related(members, self._top)
+        self._programs |= {each.id: each for each in present if each.kind is Kind.PROGRAM}  # Workers come and go.
+        followers = [each for each in present if each.kind is Kind.FOLLOWER]
+        if (count := reports.head_count([*followers, *self._programs.values()])) < self._count:
+            found.append(f"only {count} of {self._count} hosts remain")
+        return found
+
+    def _leave_out(self, turns: _Turns, silent: list[Report]) -> None:
+        for each in turns.with_verdict(Verdict.FAILED):
+            reason = turns.answers[each.id].reason
+            self.left_out[each.id] = f"{each.name} is left out, as it was failing before: {reason}"
+        for each in turns.with_verdict(Verdict.ABSTAINS):
+            self.left_out[each.id] = f"{each.name} is left out: {turns.answers[each.id].reason}"
+        for each in silent:
+            self.left_out[each.id] = f"{each.name} is left out: {_SILENT}"
+
+    def _next_round(self, members: Members) -> Ask | Commit:
+        if self._step is None:
+            return self._ask(Step.CHECK, concerned(members, self._changed))
+        everybody = [each for each in self._checks.with_verdict(Verdict.PASSED) if each.kind is Kind.FOLLOWER]
+        waiting = [each for each in everybody if each.id in members and each.id not in self._switches.asked]
+        # The failure of a host that was failing before says little about the offer, so such hosts go last.
+        well = [each for each in waiting if not self._checks.answers[each.id].was_failing]
+        wave = next_wave(well or waiting, self._switches.with_verdict(Verdict.PASSED), everybody)
+        if wave:
+            self.waves.append(wave)
+        return self._ask(Step.SWITCH, wave)
+
+    def _ask(self, step: Step, members: list[Report]) -> Ask | Commit:
+        if not members:
+            return Commit()
+        self._step = step
+        self._turns_of(step).asked |= {each.id: each for each in members}
+        return Ask(step, members)
+
+    # --- after the end ----------------------------------------------------------------------------
+
+    def untried(self) -> list[str]:
+        """Return the changed paths that no program has parsed, and that no follower has run."""
+        parsed = {each.path for each in self._checks.with_verdict(Verdict.PASSED) if each.kind is Kind.PROGRAM}
+        run = {each.path for each in self._switches.with_verdict(Verdict.PASSED)}
+        return [path for path in self._changed if path not in parsed and run.isdisjoint((path, *ancestors(path)))]
+
+    def are_back(self, members: Members) -> bool:
+        """Return whether each follower that was asked to switch has ended its turn, or has left."""
+        return not any(self._is_in_turn(members[key]) for key in self._switches.asked if key in members)
+
+    def stragglers(self, members: Members) -> list[str]:
+        """Describe each follower that was asked to switch, and is not known to be well on PATH again."""
+        found = []
+        for key, each in self._switches.asked.items():
+            if key not in members:
+                found.append(f"{each.name} has left, and may still run the trial's files")
+            elif self._is_in_turn(members[key]):
+                found.append(f"{each.name} has not gone back yet")
+            elif members[key].problem:
+                found.append(f"{each.name} has gone back, but fails: {members[key].problem}")
+        return found
+
+    def _is_in_turn(self, member: Report) -> bool:
+        """A later answer than ours belongs to the next push in the queue."""
+        last_zxid = self._switches.zxids.get(member.id) or self._checks.zxids[member.id]
+        return member.answer is not None and member.answer.turn_zxid <= last_zxid

@@ -1,0 +1,217 @@
+"""Writes the ephemerals of one trial, which `deploy.formats.trials` describes. They last as long as their session.
+
+Each write may be sent twice, because its reply may get lost.
+"""
+
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+from zkstore import errors
+from zkstore.client import host_tables, internals, new_acls
+from zkstore.client.client import Client
+from zkstore.client.recipes.protected import OneShotWatch, retry
+from zkstore.client.session_lease import SessionLease
+from zkstore.client.transaction import Transaction
+from zkstore.deploy.formats import trial_listing, trials
+from zkstore.deploy.formats.pushed_versions import PushedVersion
+from zkstore.deploy.formats.reports import Report
+from zkstore.deploy.formats.trials import Change, Record, Step, Turn
+from zkstore.deploy.push import pushing
+from zkstore.deploy.push.push_txn import Pusher, Txn
+from zkstore.deploy.push.pushed_tree import PushedTree
+from zkstore.deploy.push.pushing import Prepared, Push
+from zkstore.model.acl import Acl, is_hidden
+from zkstore.model.stat import Stat
+from zkstore.model.text_paths import is_within
+from zkstore.restoring import pipelining
+
+AT_ONCE: Final = "to write without a trial, add --at-once"
+ENDED: Final = "the trial's session has ended, or somebody has deleted its znode"
+
+_NO_VERSION: Final = 2**31 - 1
+
+
+class StoppedError(errors.ClientError):
+    """A trial cannot begin or go on, and no file was written."""
+
+    def __init__(self, *reasons: str) -> None:
+        super().__init__("; ".join(reasons))
+        self.reasons = reasons
+
+
+async def has_place(client: Client, group: str) -> bool:
+    """Create a missing `GROUP/trials` with the group's ACL. Return False if that ACL allows the user no trial.
+
+    A place that has the group's ACL is judged like a missing one. Another pusher, such as super, may have created it,
+    and that must not lock out a user who could push before.
+    """
+    place = trials.place_of(group)
+    acls = await client.retry(new_acls.acls_of, client, [group, place])
+    if place in acls and acls[place] != acls.get(group):
+        return True
+    try:
+        acl = await client.retry(new_acls.acl_below, client, group)
+        # Only the server knows who may write: it may skip ACLs, or not tell a client its identities.
+        with suppress(errors.BadVersionError):
+            await client.retry(client.set, group, b"", version=_NO_VERSION)
+        with suppress(errors.NodeExistsError):
+            await client.retry(client.create, place, acl=new_acls.exactly(acl))
+    except errors.NoAuthError, errors.InvalidAclError, new_acls.AclNeededError:
+        return False
+    return True
+
+
+async def stop_trials(client: Client, push: Push) -> list[str]:
+    """End each trial that would change the files of `push`, as far as the user can see it. Return their paths."""
+    chroot, group = internals.chroot_of(client), push.stamp.group
+    if group is None or not chroot.contains(group.encode()):
+        return []
+    try:
+        async with host_tables.watch_group(client, chroot.to_user(group.encode())) as live:
+            found = live.now
+    except errors.NoAuthError:
+        return []
+    top = chroot.to_server(push.top).decode()
+
+    def is_own(path: str) -> bool:
+        return is_within(path, top) and chroot.to_user(path.encode()) not in push.choices.excluded
+
+    tops = {stat.ephemeral_owner: record.path for record, stat in found.records() if any(map(is_own, record.changes))}
+    # Without its record, a trial cannot commit. Without their turns, the hosts go back, even if the pusher hangs.
+    for path, (_, stat) in sorted(found.znodes.items(), key=lambda each: each[1][1].czxid):
+        if stat.ephemeral_owner in tops and trials.is_trial_path(path):
+            with suppress(errors.NoNodeError):
+                await client.retry(client.delete, chroot.to_user(path.encode()))
+    return [chroot.to_user(path.encode()) for path in tops.values()]
+
+
+def _folders_to_rewrite(changes: Mapping[str, Change], tree: PushedTree) -> set[str]:
+    new_folders = (path for path in tree.znodes if changes.get(path) is Change.FOLDER)
+    replaced = {path for path in new_folders if trial_listing.is_plain_file(*tree.znodes[path])}
+    folders = trial_listing.folders_to_rewrite(changes, tree.znodes.keys() - replaced)
+    if files := sorted(filter(tree.is_listed_file, folders)):  # Its rewrite would look like an edit.
+        raise StoppedError(f"a trial cannot turn the file {files[0]} into a folder while it has children", AT_ONCE)
+    return folders
+
+
+class TrialZnodes:
+    """The znodes of the trial in the session of `lease`. Each method raises SessionLostError after that has ended."""
+
+    def __init__(self, lease: SessionLease, group: str, top: str) -> None:
+        self._ops = lease.client
+        self._session_id = lease.session_id
+        self._group = group
+        self._top = top
+        self._name = trials.record_name(lease.session_id)
+        self._acl: tuple[Acl, ...] = ()
+        self.record_path = trials.record_path(group, self._name)
+
+    def _on_server(self, path: str) -> str:
+        return internals.chroot_of(self._ops).to_server(path).decode()
+
+    async def join_queue(self) -> None:
+        """Create the record, without changes. It and the turns get the ACL of their parent."""
+        place = trials.place_of(self._group)
+        record = Record(self._on_server(self._top)).encode()
+        try:
+            self._acl = new_acls.exactly(await retry(partial(new_acls.acl_below, self._ops, place)))
+            with suppress(errors.NodeExistsError):
+                await retry(partial(self._ops.create, self.record_path, record, acl=self._acl, ephemeral=True))
+        except errors.NoAuthError, new_acls.AclNeededError:
+            raise StoppedError(f"a trial needs the rights `crwa` on {place}", AT_ONCE) from None
+
+    async def offer(self, push: Push, prepared: Prepared, pusher: Pusher) -> dict[str, int | None]:
+        """Offer a plan's changes. Return the mzxid that each znode in its writes has now, or None for a missing one.
+
+        Raises one of `pushing.RACES`, and offers nothing, if the plan is out of date.
+        """
+        changes = pushing.changes_of(push, prepared)
+        folders = _folders_to_rewrite(changes, prepared.tree)
+        offering = await self._offering(push, prepared, folders, pusher)
+        rehearsal = prepared.txn
+        rehearsal.transaction.check(self.record_path, version=_NO_VERSION)
+        if (size := max(offering.size(), rehearsal.size())) > push.bytes_max:
+            limit = f"the trial needs a txn of {size:,} bytes, and the limit is {push.bytes_max:,}"
+            raise StoppedError(f"{limit}; push fewer changes at once", AT_ONCE)
+
+        await self._rehearse(rehearsal.transaction)
+        try:
+            await retry(offering.transaction.commit)
+        except errors.NoAuthError as error:
+            raise StoppedError(f"a trial needs the right to write {error.path}", AT_ONCE) from None
+        except pushing.RACES:
+            if (await self._own_stat(self.record_path)).version == 0:
+                raise
+        zxid = (await self._own_stat(self.record_path)).mzxid
+        return {step.path: step.old and step.old.stat.mzxid for step in prepared.plan.writes} | dict.fromkeys(
+            folders, zxid
+        )
+
+    async def _offering(self, push: Push, prepared: Prepared, folders: set[str], pusher: Pusher) -> Txn:
+        changes = pushing.changes_of(push, prepared)
+        pushed = PushedVersion(push.stamp.label, push.stamp.time_ms)
+        record = Record(self._on_server(push.top), {self._on_server(p): kind for p, kind in changes.items()}, pushed)
+        transaction = self._ops.transaction().set(self.record_path, record.encode(), version=0)
+        for folder in sorted(folders):
+            data, stat = prepared.tree.znodes[folder]
+            transaction.set(folder, trial_listing.rewritten(folder, data, stat), version=stat.version)
+
+        files = [step for step in prepared.plan.writes if changes.get(step.path) is Change.FILE]
+        existing = pipelining.pipelined([step.path for step in files if step.old], self._acl_of)
+        acls = prepared.access.acls | {path: acl async for path, acl in existing}
+        for step in files:
+            path = trials.offer_path(self._group, self._name, self._on_server(step.path))
+            transaction.create(path, step.data, acl=new_acls.exactly(acls[step.path]), ephemeral=True)
+        logins = sum(entry.scheme == "auth" for step in files for entry in acls[step.path])
+        return Txn(transaction, logins * pusher.login_bytes)
+
+    async def _acl_of(self, path: str) -> tuple[Acl, ...]:
+        acl, _ = await retry(partial(self._ops.get_acl, path))
+        if any(map(is_hidden, acl)):
+            raise StoppedError(f"a trial copies the ACL of {path}, which needs the right `a` there", AT_ONCE)
+        return acl
+
+    async def _rehearse(self, commit: Transaction) -> None:
+        """Send a commit whose last check must fail. So a missing right or a full quota shows before any host moves."""
+        try:
+            await retry(commit.commit)
+        except errors.BadVersionError as error:
+            if error.path != self.record_path:
+                raise
+
+    async def watch(self, mzxids: dict[str, int | None], on_change: Callable[[str], None]) -> None:
+        """Call `on_change` with the path of each of these znodes once it no longer has that mzxid."""
+
+        async def watch_one(path: str) -> Stat | None:
+            # It also wakes at the end of the session, which is no change.
+            watch: OneShotWatch = OneShotWatch(lambda: on_change(path) if watch.event_type else None)
+            return await retry(partial(self._ops.exists, path, watch=watch))
+
+        async for path, stat in pipelining.pipelined(list(mzxids), watch_one):
+            if (stat and stat.mzxid) != mzxids[path]:
+                on_change(path)
+
+    async def give_turns(self, members: Sequence[Report], step: Step) -> int:
+        """Ask these members for a step, in one txn, and return its zxid."""
+        value = Turn(self._name, step).encode()
+        paths = [trials.turn_path(self._group, each.id) for each in members]
+        transaction = self._ops.transaction()
+        for path in paths:
+            if step is Step.CHECK:
+                transaction.create(path, value, acl=self._acl, ephemeral=True)
+            else:
+                transaction.set(path, value, version=0)
+        with suppress(*pushing.RACES):
+            await retry(transaction.commit)
+        stat = await retry(partial(self._ops.exists, paths[0]))
+        if stat is None or stat.ephemeral_owner != self._session_id or stat.version != (step is Step.SWITCH):
+            raise StoppedError("somebody else has written the turn of a host; push again")
+        return stat.mzxid
+
+    async def _own_stat(self, path: str) -> Stat:
+        stat = await retry(partial(self._ops.exists, path))
+        if stat is None:
+            raise StoppedError(ENDED)
+        return stat
