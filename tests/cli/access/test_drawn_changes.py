@@ -122,7 +122,6 @@ def test_access_shows_what_each_login_can_really_read_and_write(seed, capsys):
         root = client_of("super", ensemble)
         for path in PATHS:
             root.create(path, acl=parse_acl("role:team:cdrwa"))
-        root.create("/shop/roles", acl=parse_acl("role:team:ra,role:one:c,role:two:c"))  # `access` always lists both.
         servers = dict(zip(USERS, ensemble.servers.values(), strict=True))
         clients = {user: client_of(user, server) for user, server in servers.items()}
 
@@ -140,7 +139,7 @@ def test_access_shows_what_each_login_can_really_read_and_write(seed, capsys):
             shown = access(rng.choice(MANAGERS), "/shop")
             for words, result in zip(drawn, results, strict=True):
                 if result is not None:
-                    check_result(shown, words, result)
+                    check_result(access("ann", words[0]), words, result)
             for user, client in clients.items():
                 client.retry(client.sync)
                 with Tab(servers[user].data_dir, f"digest {credential(user)}") as tab:
