@@ -147,6 +147,14 @@ def test_a_grant_survives_a_lost_reply(team, path):
         assert team.json("dev", *GRANT, server=proxy.address)["changed"] == ["/shop", "/shop/a"]
 
 
+def test_a_grant_gives_up_in_an_outage_and_says_how_to_finish(team, before_write):
+    before_write["/shop"] = team.server.stop
+    error = team.access("dev", *GRANT, "--timeout", "2s", code=1).err
+    assert "have not answered within 2 s" in error and "run the same command again" in error
+    team.server.start()
+    assert team.json("dev", *GRANT)["changed"] == ["/shop"]
+
+
 def test_a_grant_on_the_root_stops_at_the_servers_own_znodes(team):
     before = [team.acl(path) for path in ("/zookeeper", "/zookeeper/config")]
     result = team.json("super", "/", "--grant", TEAM, "--apply")
