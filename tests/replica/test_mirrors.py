@@ -4,18 +4,17 @@ from collections.abc import Iterator
 from typing import Any
 from unittest.mock import patch
 
-import msgpack
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from tests.replica.client import Client, Ops, Reply
 from tests.replica.flow.turn_taking import TURN_NS, Frames, plant, turn
+from tests.replica.mirror_follower import TOP, Follower
 from tests.replica.world import World
 from tests.trials import trials
 from zkstore import limits
-from zkstore.client.chroot import Chroot
-from zkstore.client.recipes.mirror_copy import Change, ChangeKind, MirrorCopy, Znode, znode_of
+from zkstore.client.recipes.mirror_copy import ChangeKind, Znode, znode_of
 from zkstore.model.acl import ALL, OPEN_ACL, READ, Acl
 from zkstore.model.apply import apply
 from zkstore.model.paths import is_at_or_below, parent_of
@@ -25,59 +24,10 @@ from zkstore.model.txns import SetAclTxn, parts_of, paths_of
 from zkstore.protocol import mirror as wire
 from zkstore.protocol import segment
 from zkstore.protocol.jute import Reader
-from zkstore.protocol.mirror import ALL_LEVELS, HEAD, MIRROR, XID_MIRROR, Levels, MirrorRequest, Status, Verb
+from zkstore.protocol.mirror import ALL_LEVELS, HEAD, MIRROR, XID_MIRROR, MirrorRequest, Status, Verb
 from zkstore.replica import mirror_entries, mirrors
 
-TOP = b"/m"
 CLOSED = (Acl(ALL & ~READ, "world", "anyone"), Acl(ALL, "ip", "10.0.0.1"))
-
-
-class Follower:
-    """A client of one stream."""
-
-    def __init__(self, client: Client, top: bytes = TOP, depth: int = ALL_LEVELS, *, asks: bool = True) -> None:
-        """Unless it `asks` for its depth, it gets all levels, as from a server that knows no depth."""
-        self.client, self.top = client, top
-        self.asked_depth = depth if asks else ALL_LEVELS
-        self.copy = MirrorCopy(top.decode(), Chroot(""))
-        self.copy.levels = Levels(top, depth)
-        self.changes: list[Change] = []
-        self.moments: list[tuple[int, dict[str, Znode]]] = []
-        self.status: Status | None = None
-        self.entries: list[wire.Entry] = []
-        self.received = b""
-        self.open()
-
-    def say(self, verb: Verb, *fields: Any) -> None:
-        self.client.request(MIRROR, MirrorRequest(verb, 1, *fields).encode())
-
-    def open(self) -> None:
-        self.entries = []
-        self.say(Verb.OPEN, self.copy.zxid, 0, self.top, self.copy.ticket, self.asked_depth)
-
-    def read(self) -> bool:
-        """Consume what has arrived, acknowledge it, and return whether there was anything."""
-        frames = [each for each in self.client.take() if isinstance(each, Reply) and each.xid == XID_MIRROR]
-        for frame in frames:
-            self.received += frame.body
-            _, status, ticket = HEAD.unpack_from(frame.body)
-            self.status = Status(status)
-            for entry in msgpack.unpackb(frame.body[HEAD.size :]):
-                if entry[0] == wire.ROWS:
-                    self.entries[-1][4].update(self.copy.rows(*entry[1:]))
-                else:
-                    self.entries.append([*entry, {}])
-            if status in (Status.BEHIND, Status.CURRENT):
-                self.changes += self.copy.apply(self.entries)
-                self.entries, self.copy.zxid, self.copy.ticket = [], frame.zxid, ticket
-                self.moments.append((frame.zxid, dict(self.copy.znodes)))
-        self.say(Verb.MORE, -1, sum(len(frame.body) for frame in frames))
-        return bool(frames)
-
-    def read_all(self) -> None:
-        replica = self.client.world.replica
-        while self.read() or replica.turns.is_busy:
-            replica.serve_queue()
 
 
 def is_within(path: bytes, depth: int) -> bool:

@@ -7,7 +7,7 @@ import pytest
 from tests.replica.client import Client, Ops
 from tests.replica.keeper import frames
 from tests.replica.keeper.exchanges import exchange, turn
-from tests.replica.test_mirrors import Follower
+from tests.replica.mirror_follower import Follower
 from tests.replica.world import World
 from zkstore.errors import BadArgumentsError, InvalidAclError, NoAuthError, SystemFailureError
 from zkstore.model import apply

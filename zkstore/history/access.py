@@ -39,7 +39,7 @@ class Visibility(Enum):
 class HistoryAccess(NamedTuple):
     """One caller's rights to history. `skips_acls` and `any_sasl_user` are server settings (`model.acl`).
 
-    `identities` include the caller's roles at the time of its request, and these apply to past ACLs too. Whoever reads
+    `identities` include the caller's roles at the time of its request, and these apply to past ACLs too. A reader of
     data that may be newer than the request must set `still_allows`, which checks an ACL with the roles of this moment.
     """
 

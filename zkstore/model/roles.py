@@ -1,7 +1,7 @@
 """Roles: named sets of logins. The ACL entry `role:NAME:perms` admits the members of the role NAME.
 
-A role is the ACL of the znode /zookeeper/roles/NAME. The logins with READ are its members, and whoever has ADMIN
-manages them. So members are validated, versioned, ordered by the leader, audited and redacted like any ACL. Roles are
+A role is the ACL of the znode /zookeeper/roles/NAME. The logins with READ are its members, and those with ADMIN
+manage them. So members are validated, versioned, ordered by the leader, audited and redacted like any ACL. Roles are
 flat: a role may manage another role, but is never a member.
 
 Invariants:

@@ -12,6 +12,7 @@ from tests.web.in_process import LiveWebUi, live_web_ui
 from tests.web.users import ALICE, ALICE_AND_OPS
 from tools.harness.servers.apache_data import TreeContent
 from zkstore.admin.commands.routes import routes
+from zkstore.client import Client
 from zkstore.errors import NoAuthError
 from zkstore.model.acl import ALL, READ_ACL, Acl, Identity, digest_id
 from zkstore.model.tree import Tree
@@ -110,3 +111,17 @@ async def test_a_refusal_is_logged_as_a_failed_login_only_if_the_login_is_at_fau
     request = Request("GET", "/commands/cons", {}, {"authorization": f"digest bob:{password}"}, Mock(), "10.0.0.7")
     await http_logins.review(live.view, request, 403)
     assert report.called == is_logged
+
+
+async def test_a_restore_is_refused_if_its_server_has_lagged_behind_the_admins_removal(
+    live: LiveWebUi, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def catch_up(client: Client, path: str) -> None:
+        await client.set_acl("/", READ_ACL)
+
+    monkeypatch.setattr(Client, "sync", catch_up)
+    empty = TreeContent(loaded(dict(Tree.new().records), {}, 7))
+    snapshot_writer.write(empty, Epochs(0, 0), tmp_path / "out", lambda _: None)
+    refused = await ask_as("alice", live, "/restore", "POST", (tmp_path / "out/version-2/snapshot.7").read_bytes())
+    assert refused.status == 403
+    assert b"/bobs" in live.view.member.replica.tree.records
