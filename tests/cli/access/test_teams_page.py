@@ -54,8 +54,15 @@ wait $follower || true
 ```
 """
 
-AFTERWARDS = """
+AFTERWARDS = r"""
 ```sh
+url=https://zk1:8080/api/v1/storage/shop/threads
+ask() { curl -fsS --cacert ensemble/client-apps/browser.pem -u "$(cut -d: -f2- web-2.auth)" "$@"; }
+etag=$(ask -o value -w '%header{etag}' $url)
+ask -H "If-None-Match: $etag" "$url?wait=30s" > waited &
+zkstore put /shop/threads 8
+wait $!
+grep -x 8 waited
 zkstore get /shop/threads --profile ensemble/client-dev  # exits with 1
 zkstore get /shop/threads --profile ensemble/client-apps --auth-file web.auth  # exits with 1
 zkstore get /shop/payment-key --profile ensemble/client-apps --auth-file web-2.auth  # exits with 1
