@@ -6,11 +6,10 @@ from typing import NamedTuple
 
 import pytest
 
-from zkstore.cli.common.acl_format import perm_letters
 from zkstore.cli.main import main
 from zkstore.cli.shell.syntax import parse_acl
 from zkstore.client import connect_blocking
-from zkstore.model.acl import digest_id
+from zkstore.model.acl import digest_id, perm_letters
 from zkstore.model.identity_names import identity_text
 from zkstore.testing.servers import Server
 

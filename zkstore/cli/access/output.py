@@ -5,14 +5,13 @@ from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
 from zkstore.cli.common import screen, terminal
-from zkstore.cli.common.acl_format import perm_letters
 from zkstore.cli.common.terminal import counted
 from zkstore.control.access import passwords
 from zkstore.control.access.names import DIGEST
 from zkstore.control.access.outcome import Outcome
 from zkstore.control.access.rules import Role, RoleState, rights_in
 from zkstore.model import roles
-from zkstore.model.acl import ADMIN, ROLE, Acl, Identity
+from zkstore.model.acl import ADMIN, ROLE, Acl, Identity, perm_letters
 from zkstore.model.escaping import escape_line
 from zkstore.model.identity_names import identity_text
 from zkstore.model.text_paths import parent_of

@@ -12,7 +12,6 @@ from zkstore.model.identity_names import identity_text, is_hash, shown_name
 
 DIGEST: Final = "digest"
 
-_PERM_BY_LETTER: Final = {"c": acls.CREATE, "d": acls.DELETE, "r": acls.READ, "w": acls.WRITE, "a": acls.ADMIN}
 _EXAMPLES: Final = {
     "x509": "x509:CN=alice",
     "sasl": "sasl:alice",
@@ -36,7 +35,7 @@ def parse_grant(text: str) -> Acl:
     match = _WITH_LETTERS.fullmatch(text)
     if match is None:
         raise ConfigError("a grant on a path is WHO:PERMS, with letters of cdrwa, such as role:shop:r")
-    return Acl(sum(_PERM_BY_LETTER[letter] for letter in set(match[2])), *_parse(match[1]))
+    return Acl(sum(acls.PERM_BY_LETTER[letter] for letter in set(match[2])), *_parse(match[1]))
 
 
 def parse_who(text: str) -> Identity:
