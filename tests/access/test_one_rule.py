@@ -13,7 +13,7 @@ from tests.web.in_process import OWNER, live_web_ui
 from tools.harness.servers.under_test import CHECKOUT
 from zkstore.cli.main import main
 from zkstore.client import OPEN_ACL, READ_ACL, Acl, connect, digest_acl
-from zkstore.deploy.follow.following import Follower, Task
+from zkstore.deploy.follow.folder_follower import FolderFollower, Task
 from zkstore.deploy.follow.versions import Versions
 from zkstore.model.acl import ALL
 from zkstore.model.record import acl_of
@@ -64,7 +64,7 @@ class Tools:
             with Versions(self.folder / "live", 0o600) as versions:
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(
-                        Follower(client, Task("/new", is_file=True, group=self.new), versions, print).follow
+                        FolderFollower(client, Task("/new", is_file=True, group=self.new), versions, print).follow
                     )
                     await until(self.created)
                     nursery.cancel_scope.cancel()

@@ -9,8 +9,8 @@ import pytest
 from tests.client.recipes import offering
 from tests.client.recipes.mirror_servers import CLOSED, address, apache, clients, kind, shared  # noqa: F401
 from zkstore.cli.main import main
-from zkstore.client import connect, connect_blocking, host_tables
-from zkstore.deploy.formats import hosts as judgement
+from zkstore.client import connect, connect_blocking, report_reading
+from zkstore.deploy.formats import report_table as judgement
 from zkstore.deploy.formats.pushed_versions import PushedVersion
 from zkstore.deploy.formats.reports import Kind, Report
 
@@ -138,14 +138,14 @@ def test_the_live_table_and_a_waiting_push_see_an_edit_arrive(address):
             await offering.push(writer, "/shop", {"a": b"1"}, "one")
             await writer.create("/hosts/web1", ephemeral=True, makepath=True)
             await report((await writer.exists("/shop")).mzxid)
-            async with host_tables.watch(reader, "/shop", "/hosts") as tables, anyio.create_task_group() as tasks:
+            async with report_reading.watch(reader, "/shop", "/hosts") as tables, anyio.create_task_group() as tasks:
                 await shows("current", "one")
                 edit = await writer.set("/shop/a", b"2")
                 await shows("behind", "")
-                subtree = host_tables.subtree_of(reader, "/shop", {"/shop": await writer.get("/shop")}, [])
+                subtree = report_reading.subtree_of(reader, "/shop", {"/shop": await writer.get("/shop")}, [])
                 tasks.start_soon(report, edit.mzxid)
                 await shows("current", "one (edited)")
-                assert (await host_tables.wait_for_arrival(reader, subtree, "/hosts", 1, 60)).is_success(1)
-                assert not (await host_tables.wait_for_arrival(reader, subtree, "/hosts", 2, 0.05)).is_success(2)
+                assert (await report_reading.wait_for_arrival(reader, subtree, "/hosts", 1, 60)).is_success(1)
+                assert not (await report_reading.wait_for_arrival(reader, subtree, "/hosts", 2, 0.05)).is_success(2)
 
     anyio.run(scenario, backend="trio")

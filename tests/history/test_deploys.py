@@ -17,7 +17,7 @@ from zkstore.client import connect
 from zkstore.control import live_plans
 from zkstore.deploy.formats import listing, trials
 from zkstore.deploy.formats.reports import Answer, Report, Verdict
-from zkstore.deploy.formats.trials import Change, Record, Step
+from zkstore.deploy.formats.trials import Change, Record, TrialStep
 from zkstore.restoring import planner, subtrees
 
 pytestmark = pytest.mark.trio
@@ -42,7 +42,7 @@ class Shop:
         async with connect(self.server) as pusher:
             trial = await offer(pusher, changes or {"/shop/a": b"bad"})
             zxid = (await pusher.exists(trials.record_path("/hosts", trial))).mzxid
-            for member_id, step in (("one", Step.CHECK), ("two", Step.CHECK), ("one", Step.SWITCH)):
+            for member_id, step in (("one", TrialStep.CHECK), ("two", TrialStep.CHECK), ("one", TrialStep.SWITCH)):
                 await give_turn(pusher, member_id, step)
             await pusher.delete(trials.turn_path("/hosts", "one"))
         return zxid

@@ -23,7 +23,7 @@ from tests.trials import require
 from tests.waiting import DEADLINE_S, until, wait_until
 from tools.harness.servers.process import ServerProcess
 from zkstore.client import connect, connect_blocking
-from zkstore.deploy.push import local_folder, pushing
+from zkstore.deploy.push import local_folder, push_sender
 from zkstore.testing.ports import free_ports
 
 pytestmark = pytest.mark.heavy
@@ -211,8 +211,8 @@ def test_a_reader_that_opens_the_folder_once_sees_no_mismatch_in_1000_pushes(hos
                 pair = str(number), str(number)
                 for name in ("key", "certificate"):
                     (host.config / name).write_text(str(number))
-                wanted = local_folder.read(host.config, "/shop", pushing.TXN_BYTES_MAX).wanted
-                await pushing.run(client, pushing.Push("/shop", wanted), applies=True)
+                wanted = local_folder.read(host.config, "/shop", push_sender.TXN_BYTES_MAX).wanted
+                await push_sender.run(client, push_sender.Push("/shop", wanted), applies=True)
                 if number % 10 == 0:  # A follower skips the states that it is too slow for.
                     await until(lambda pair=pair: pair in seen or reader.done())
 

@@ -8,10 +8,10 @@ import pytest
 
 from tests.client.recipes.offering import give_turn, offer, push
 from tests.web.in_process import OWNER, LiveWebUi, live_web_ui
-from zkstore.client import Acl, host_tables
-from zkstore.deploy.formats.hosts import GRACE_S, Progress, Row, Table
+from zkstore.client import Acl, report_reading
+from zkstore.deploy.formats.report_table import GRACE_S, Progress, Row, Table
 from zkstore.deploy.formats.reports import Report
-from zkstore.deploy.formats.trials import Step
+from zkstore.deploy.formats.trials import TrialStep
 from zkstore.model.acl import ALL
 from zkstore.web import hosts
 
@@ -43,7 +43,7 @@ async def test_the_table_is_that_of_the_command(web: LiveWebUi, path: str) -> No
     await join(web, "two", problem="the check failed")
     await join(web, "three", "/app/shop/b")
     await join(web, "four", "/elsewhere")
-    lines = (await host_tables.read_table(web.client, path, "/hosts")).lines()
+    lines = (await report_reading.read_table(web.client, path, "/hosts")).lines()
     assert len(lines) == (3 if path == "/app/shop" else 2)
     found = await web.browser().ask("hosts", path=path)
     assert found["lines"] == [line._asdict() | {"state": line.state.value} for line in lines]
@@ -56,7 +56,7 @@ async def test_an_edit_and_a_trial_show(web: LiveWebUi) -> None:
     assert await states(web) == {"one": "updating"}
     assert await states(web, "/app/shop/b") == {"one": "current"}
     await offer(web.client, {"/app/shop/a": b"3"})
-    await give_turn(web.client, "one", Step.CHECK)
+    await give_turn(web.client, "one", TrialStep.CHECK)
     assert await states(web) == {"one": "in a trial"}
 
 

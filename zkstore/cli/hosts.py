@@ -10,9 +10,9 @@ from zkstore.cli.common import credentials, parsing, screen, server_options, ter
 from zkstore.cli.common.connecting import client_of
 from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.terminal import counted
-from zkstore.client import Client, host_tables, internals
+from zkstore.client import Client, internals, report_reading
 from zkstore.client.chroot import Chroot
-from zkstore.deploy.formats.hosts import Line, Table
+from zkstore.deploy.formats.report_table import Line, Table
 from zkstore.errors import ClientError, ConfigError, ProtocolError, RequestError
 from zkstore.model import escaping
 
@@ -53,7 +53,7 @@ async def _run(options: argparse.Namespace) -> int:
     async with client_of(options.server, options) as client:
         with anyio.move_on_after(options.timeout / 1000) as timeout:  # An alert must not hang in an outage.
             group = options.report or await _remembered_group(client, options.path)
-            table = await host_tables.read_table(client, options.path, group)
+            table = await report_reading.read_table(client, options.path, group)
             if not table.rows:
                 await _require(client, options.path)
         if timeout.cancelled_caught:
@@ -73,7 +73,7 @@ async def _run(options: argparse.Namespace) -> int:
 
 async def _remembered_group(client: Client, path: str) -> str:
     await client.retry(client.sync)
-    if group := await host_tables.remembered_group(client, path):
+    if group := await report_reading.remembered_group(client, path):
         return group
     await _require(client, path)
     raise ClientError(f"no push to {path} has named a group; add --report GROUP, as its followers do")

@@ -8,13 +8,13 @@ import anyio
 
 from zkstore.cli.common import terminal
 from zkstore.cli.common.terminal import counted
-from zkstore.client import Client, host_tables
-from zkstore.deploy.formats.hosts import Arrival
+from zkstore.client import Client, report_reading
+from zkstore.deploy.formats.report_table import Arrival
 from zkstore.deploy.formats.reports import Report, head_count
-from zkstore.deploy.formats.trials import Step
-from zkstore.deploy.push import pushing
-from zkstore.deploy.push.pushing import Prepared, Push
-from zkstore.deploy.trial.trial import Hosts, State, Trial
+from zkstore.deploy.formats.trials import TrialStep
+from zkstore.deploy.push import push_sender
+from zkstore.deploy.push.push_sender import Prepared, Push
+from zkstore.deploy.trial.trial import Trial, TrialOptions, TrialState
 from zkstore.deploy.trial.trial_znodes import StoppedError, stop_trials
 from zkstore.model import escaping
 
@@ -42,7 +42,7 @@ class Deploy:
         return self.trial.untried if self.trial else []
 
     async def try_and_write(
-        self, client: Client, new_client: Callable[[], Client], push: Push, hosts: Hosts
+        self, client: Client, new_client: Callable[[], Client], push: Push, hosts: TrialOptions
     ) -> Prepared | None:
         """Return the plan that was written or refused, or None after a stop."""
         prepared = None
@@ -51,7 +51,7 @@ class Deploy:
                 prepared = await self.trial.run()
             except StoppedError as error:
                 self._complain([*error.reasons, "stopped; no file was written"])
-            if self.trial.state is State.STOPPED and self.waves:
+            if self.trial.state is TrialState.STOPPED and self.waves:
                 stragglers = await self.trial.wait_until_back()
                 self._complain(stragglers)
                 if back := sum(map(len, self.waves)) - len(stragglers):
@@ -60,9 +60,9 @@ class Deploy:
 
     async def write_at_once(self, client: Client, push: Push) -> Prepared:
         """A write stops a running trial. So must a revert that finds nothing to write, or the trial would undo it."""
-        prepared = await pushing.run(client, push, applies=True)
-        if not (prepared.plan.is_refused or pushing.changes_of(push, prepared)):
-            async with pushing.failing_in_long_outage(client):
+        prepared = await push_sender.run(client, push, applies=True)
+        if not (prepared.plan.is_refused or push_sender.changes_of(push, prepared)):
+            async with push_sender.failing_in_long_outage(client):
                 for path in await stop_trials(client, push):
                     self.on_note(f"stopped the trial of another push to {path}")
         return prepared
@@ -71,11 +71,11 @@ class Deploy:
         self.notes.append(text)
         _say(text)
 
-    def on_round(self, step: Step, members: list[Report]) -> None:
-        if step is Step.CHECK:
-            _say(f"checking on {counted(head_count(members), 'host')}")
+    def on_round(self, step: TrialStep, targets: list[Report]) -> None:
+        if step is TrialStep.CHECK:
+            _say(f"checking on {counted(head_count(targets), 'host')}")
             return
-        names = [each.name for each in members]
+        names = [each.name for each in targets]
         self.waves.append(names)
         more = f" and {len(names) - _NAMED_MAX:,} more" if names[_NAMED_MAX:] else ""
         _say(f"trying on {', '.join(names[:_NAMED_MAX])}{more}")
@@ -83,21 +83,21 @@ class Deploy:
     def print_interruption(self) -> None:
         """After Ctrl-C, say what the trial has left behind. The hosts need no pusher to go back."""
         match self.trial and self.trial.state:
-            case State.GATHERING | State.QUEUED | State.TRYING:
+            case TrialState.GATHERING | TrialState.QUEUED | TrialState.TRYING:
                 way_back = ", and the hosts go back by themselves" if self.waves else ""
                 self._complain([f"interrupted; no file was written{way_back}"])
-            case State.WRITING:
+            case TrialState.WRITING:
                 self._complain(["interrupted; to see whether it was written, run this again without --apply"])
 
-    async def has_arrived(self, client: Client, push: Push, hosts: Hosts) -> bool:
-        """Wait until all members of the group, and enough of them, have applied what the servers hold."""
+    async def has_arrived(self, client: Client, push: Push, hosts: TrialOptions) -> bool:
+        """Wait until all targets of the group, and enough of them, have applied what the servers hold."""
         arrival = Arrival(late=[f"{push.top} could not be read in time"])
         subtree = None
         with anyio.move_on_after(hosts.timeout_s) as reading:
-            subtree = await client.retry(pushing.read_subtree, client, push)
+            subtree = await client.retry(push_sender.read_subtree, client, push)
         if subtree:
             left_s = reading.deadline - anyio.current_time()
-            arrival = await host_tables.wait_for_arrival(client, subtree, hosts.group, hosts.count_min, left_s)
+            arrival = await report_reading.wait_for_arrival(client, subtree, hosts.group, hosts.count_min, left_s)
         self.applied = arrival.applied
         if arrival.is_success(hosts.count_min):
             _say(f"applied by {counted(arrival.applied, 'follower')}")

@@ -13,9 +13,9 @@ from zkstore.cli.common.terminal import counted
 from zkstore.cli.shell.formatting import local_time
 from zkstore.common.durations import duration_text
 from zkstore.deploy.formats import listing
-from zkstore.deploy.push import globs, pushing
-from zkstore.deploy.push.push_plan import Conflict, Kept, Plan, Step, Verb
-from zkstore.deploy.push.pushing import Prepared, Push
+from zkstore.deploy.push import globs, push_sender
+from zkstore.deploy.push.push_plan import Conflict, Kept, Operation, Plan, Verb
+from zkstore.deploy.push.push_sender import Prepared, Push
 from zkstore.model import escaping
 from zkstore.model import zxid as zxids
 from zkstore.model.text_paths import parent_of
@@ -69,7 +69,7 @@ def print_outcome(
 def _replaced_text(push: Push, prepared: Prepared) -> Iterator[str]:
     """Name the last push, for those who use labels."""
     last = prepared.replaced
-    if last is None or not (last.label or push.stamp.label) or not pushing.changes_of(push, prepared):
+    if last is None or not (last.label or push.stamp.label) or not push_sender.changes_of(push, prepared):
         return
     name = escaping.escape_line(last.text) if last.label else "a push without a label"
     age_ms = last.time_ms and max(0, time.time_ns() // 1_000_000 - last.time_ms)
@@ -120,16 +120,16 @@ def _warn(text: str) -> None:
     terminal.print_error(f"zkstore push: {text}")
 
 
-def _shown_writes(plan: Plan) -> list[Step]:
+def _shown_writes(plan: Plan) -> list[Operation]:
     return [step for step in plan.writes if step.data is None or not _only_concerns_listing(step)]
 
 
-def _only_concerns_listing(step: Step) -> bool:
+def _only_concerns_listing(step: Operation) -> bool:
     was = step.old and step.old.data
     return step.verb is Verb.SET and (listing.is_listing(was) or (not was and listing.is_listing(step.data)))
 
 
-def _step_text(push: Push, step: Step) -> str:
+def _step_text(push: Push, step: Operation) -> str:
     """Name a write. A folder's path ends with a slash."""
     if step.old is not None and step.verb is Verb.DELETE:
         is_folder = listing.is_listing(step.old.data)

@@ -59,7 +59,7 @@ def is_trial_znode(path: bytes, data: bytes | None, owner: int) -> bool:
             return bool(trials.Record.decode(data))
         if offer_names.offered_file(path) is not None:
             return name_of(path).startswith(f"{trial}.".encode())
-        return trials.Turn.decode(data).trial == trial
+        return trials.TrialTurn.decode(data).trial == trial
     return False
 
 

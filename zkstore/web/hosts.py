@@ -6,8 +6,8 @@ from typing import Any, Final
 
 from zkstore.common.caches import drop_oldest
 from zkstore.deploy.formats import listing, trials
-from zkstore.deploy.formats.hosts import Group, Patience, Subtree, Table
 from zkstore.deploy.formats.pushed_versions import Listings
+from zkstore.deploy.formats.report_table import Group, Patience, Subtree, Table
 from zkstore.errors import NoAuthError, NoNodeError, StorageError
 from zkstore.model import escaping, offer_names
 from zkstore.model.paths import ancestors, join, parent_of
@@ -45,8 +45,8 @@ def table(reader: UserView, path: bytes) -> Table | None:
     if group is None:
         return None
     # The server writes meanwhile. In this order, a host can only seem late for a moment, and never current too early.
-    members = _group(reader, group)
-    return _subtree(reader, path, {each.path for each in members.members().values()}).judge(members)
+    targets = _group(reader, group)
+    return _subtree(reader, path, {each.path for each in targets.targets().values()}).judge(targets)
 
 
 def _subtree(reader: UserView, top: bytes, followed: set[str]) -> Subtree:
@@ -72,7 +72,7 @@ def _group(reader: UserView, path: str) -> Group:
         return Group(path, {})
     place = trials.place_of(path)
     znodes, hidden = _read_each(reader, _children(reader, path.encode()))
-    # A member that has just come or gone must not count as unreadable.
+    # A target that has just come or gone must not count as unreadable.
     data, stat = own[path]
     znodes[path] = data, stat._replace(num_children=len(znodes) + len(hidden))
     for child in _children(reader, place.encode()) if place in znodes else ():

@@ -13,8 +13,8 @@ from tests.cli.push.steps import AS_OPS, BRIEFLY, OPS, WAIT, before_commit, offe
 from tests.interop.processes import ServerProcess
 from zkstore.cli import push as push_command
 from zkstore.cli.main import main
-from zkstore.deploy.formats.hosts import Table
-from zkstore.deploy.push import local_folder, pushing, tree_reading
+from zkstore.deploy.formats.report_table import Table
+from zkstore.deploy.push import local_folder, push_sender, tree_reading
 from zkstore.errors import ConnectionLossError
 
 
@@ -354,7 +354,7 @@ def test_a_push_gives_up_when_its_servers_stay_away_and_calls_the_outcome_unknow
     server = ServerProcess(tmp_path / "data")
     server.start()
     before_commit(monkeypatch, stop_server)
-    monkeypatch.setattr(pushing, "_OUTAGE_S_MAX", 1)
+    monkeypatch.setattr(push_sender, "_OUTAGE_S_MAX", 1)
     assert main(["push", str(folder), "/shop", "--apply", "--server", server.hosts]) == 1
     said = capsys.readouterr().err
     assert "no server has answered for 1 s" in said

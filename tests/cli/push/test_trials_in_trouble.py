@@ -23,7 +23,7 @@ from tests.waiting import DEADLINE_MS, until, wait_until
 from tools.bench import programs
 from zkstore.client import connect
 from zkstore.deploy.formats.reports import Verdict
-from zkstore.deploy.formats.trials import Step
+from zkstore.deploy.formats.trials import TrialStep
 
 pytestmark = pytest.mark.heavy
 
@@ -201,7 +201,7 @@ def test_a_login_that_may_write_in_the_group_but_not_the_files_cannot_move_a_hos
     async def forge():
         async with connect(hosts + chroot, auth=[("digest", b"web:pw")]) as web:
             trial = await offering.offer(web, {"/shop/app/site.conf": nginx.site("forged").encode()}, folders=[])
-            for step in Step:
+            for step in TrialStep:
                 zxid = await offering.give_turn(web, fleet.reports()[0].id, step, trial)
                 await until(lambda: (answer := fleet.reports()[0].answer) and answer.turn_zxid == zxid)  # noqa: B023
                 answer = fleet.reports()[0].answer

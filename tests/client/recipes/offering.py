@@ -4,7 +4,7 @@ from zkstore.deploy.formats import listing, trial_listing, trials
 from zkstore.deploy.formats.listing import Header
 from zkstore.deploy.formats.pushed_versions import PushedVersion
 from zkstore.deploy.formats.reports import Report
-from zkstore.deploy.formats.trials import Change, Record, Turn
+from zkstore.deploy.formats.trials import Change, Record, TrialTurn
 from zkstore.model.text_paths import ancestors
 
 
@@ -40,7 +40,7 @@ async def offer(client, changes, *, label=None, folders=None):
 async def give_turn(client, member_id, step, trial=None):
     """Return the turn's zxid."""
     path = trials.turn_path("/hosts", member_id)
-    value = Turn(trial or trials.record_name(client.session_id), step).encode()
+    value = TrialTurn(trial or trials.record_name(client.session_id), step).encode()
     await (client.set(path, value) if await client.exists(path) else client.create(path, value, ephemeral=True))
     return (await client.exists(path)).mzxid
 

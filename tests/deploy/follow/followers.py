@@ -10,10 +10,10 @@ import pytest
 
 from tests.waiting import until
 from zkstore.client import Client
-from zkstore.client.recipes import member, mirror_sources
-from zkstore.deploy.follow import applying, following, tracking
-from zkstore.deploy.follow.applying import Programs
-from zkstore.deploy.follow.following import Follower, Task
+from zkstore.client.recipes import deploy_target, mirror_sources
+from zkstore.deploy.follow import folder_follower, version_applier, znode_tracker
+from zkstore.deploy.follow.folder_follower import FolderFollower, Task
+from zkstore.deploy.follow.version_applier import Programs
 from zkstore.deploy.follow.versions import Versions
 from zkstore.deploy.formats.reports import Report
 
@@ -21,10 +21,10 @@ from zkstore.deploy.formats.reports import Report
 @pytest.fixture(autouse=True)
 def quick_retries(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("RETRY_S_MIN", "RETRY_S_MAX"):
-        monkeypatch.setattr(tracking, name, 0.02)
-    monkeypatch.setattr(following, "_REFUSED_RETRY_S", 0.02)
-    monkeypatch.setattr(member, "_REFUSED_RETRY_S", 0.02)
-    monkeypatch.setattr(applying, "_CLEAN_INTERVAL_S_MIN", 0.02)
+        monkeypatch.setattr(znode_tracker, name, 0.02)
+    monkeypatch.setattr(folder_follower, "_REFUSED_RETRY_S", 0.02)
+    monkeypatch.setattr(deploy_target, "_REFUSED_RETRY_S", 0.02)
+    monkeypatch.setattr(version_applier, "_CLEAN_INTERVAL_S_MIN", 0.02)
     monkeypatch.setattr(mirror_sources, "_ACL_INTERVAL_S", 0.05)
 
 
@@ -58,6 +58,6 @@ async def follower(writer: Client, reader: Client, folder: Path, **options: Any)
     task = Task(programs=programs, **{"path": "/t", "pause_s": 0, "group": "/reports"} | options)
     with Versions(running.link, 0o600) as versions:
         async with anyio.create_task_group() as tasks:
-            tasks.start_soon(Follower(reader, task, versions, running.said.append).follow)
+            tasks.start_soon(FolderFollower(reader, task, versions, running.said.append).follow)
             yield running
             tasks.cancel_scope.cancel()

@@ -1,4 +1,4 @@
-"""The stored formats of deploys: a member's report, and a trial's record, offers and turns."""
+"""The stored formats of deploys: a target's report, and a trial's record, offers and turns."""
 
 import json
 from contextlib import suppress
@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from zkstore.deploy.formats import trials
 from zkstore.deploy.formats.pushed_versions import PushedVersion, is_path
 from zkstore.deploy.formats.reports import Answer, Kind, Report, Verdict, head_count
-from zkstore.deploy.formats.trials import Change, Record, Step, Turn
+from zkstore.deploy.formats.trials import Change, Record, TrialStep, TrialTurn
 from zkstore.model import offer_names
 from zkstore.model.forgetting import ForgetTarget
 
@@ -36,7 +36,7 @@ STORED = {
     "report-1": OLD,
     "report-1-member-1": NEW,
     "trial-1": Record("/shop", CHANGES, PUSHED),
-    "turn-1": Turn("trial-100000000000001", Step.CHECK),
+    "turn-1": TrialTurn("trial-100000000000001", TrialStep.CHECK),
 }
 
 names = st.text(min_size=1) | st.sampled_from(["%2F", "%25", "%252F", "%", "trials", ".zkstore-offer%2Fa"])
@@ -87,21 +87,21 @@ def test_any_damaged_field_gives_a_value_error_or_a_usable_value(name, data):
         assert f"{value.name} {value.path} {value.problem} {value.runs and value.runs.text}".encode()
 
 
-@pytest.mark.parametrize("kind", [Report, Record, Turn])
+@pytest.mark.parametrize("kind", [Report, Record, TrialTurn])
 @pytest.mark.parametrize("data", [None, b"", b"idle", b"\xff", b"[" * 100_000, b"7", b'{"version": 1}'], ids=range(7))
 def test_other_data_is_refused(kind, data):
     with pytest.raises(ValueError, match=r"no report|damaged"):
         kind.decode(data)
 
 
-@pytest.mark.parametrize("kind", [Report, Record, Turn])
+@pytest.mark.parametrize("kind", [Report, Record, TrialTurn])
 def test_a_later_version_is_refused_with_advice(kind):
     with pytest.raises(ValueError, match="needs a newer zkstore; upgrade"):
         kind.decode(b'{"version": 2}')
 
 
 @pytest.mark.parametrize("change", [{"version": 2}, {"id": "../x"}, {"id": ""}, {"kind": "sidecar"}])
-def test_a_member_that_is_not_understood_keeps_its_old_fields_and_gets_no_id(change):
+def test_a_target_that_is_not_understood_keeps_its_old_fields_and_gets_no_id(change):
     fields = json.loads(NEW.encode())
     fields["member"] |= change
     assert Report.decode(json.dumps(fields).encode()) == Report(*NEW[:4])
@@ -115,7 +115,7 @@ def test_a_record_may_change_only_valid_paths_within_its_own(path):
 
 def test_a_turn_may_name_only_a_record():
     with pytest.raises(ValueError, match="damaged"):
-        Turn.decode(Turn("trial-1/../../x", Step.CHECK).encode())
+        TrialTurn.decode(TrialTurn("trial-1/../../x", TrialStep.CHECK).encode())
 
 
 def test_the_workers_of_a_program_count_once_for_each_host_and_path():

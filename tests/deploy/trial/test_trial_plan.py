@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from zkstore.deploy.formats.reports import Answer, Kind, Report, Verdict
-from zkstore.deploy.formats.trials import Step
+from zkstore.deploy.formats.trials import TrialStep
 from zkstore.deploy.trial import trial_plan
 from zkstore.deploy.trial.trial_plan import Ask, Commit, Rounds, Stop, Wait
 
@@ -15,35 +15,35 @@ CHANGED = {"/shop/a/file", "/shop/b/file"}
 PATHS = ["/", "/shop", "/shop/a", "/shop/b/file", "/shop/c", "/shopping"]
 
 
-def member(name, path="/shop", kind=Kind.FOLLOWER):
+def target(name, path="/shop", kind=Kind.FOLLOWER):
     return Report(path, 1, "", name, name, kind)
 
 
 class Fleet:
-    """Members that answer as the test says, and the pusher's loop around `Rounds`."""
+    """Targets that answer as the test says, and the pusher's loop around `Rounds`."""
 
-    def __init__(self, *members, count=0):
-        self.members = {each.id: each for each in members}
+    def __init__(self, *targets, count=0):
+        self.targets = {each.id: each for each in targets}
         self.rounds = Rounds("/shop", CHANGED, count)
         self.turns = {}
         self.asks = []
 
     def decide(self, **options):
-        decision = self.rounds.decide(self.members, **options)
+        decision = self.rounds.decide(self.targets, **options)
         if isinstance(decision, Ask):
             self.asks.append(decision)
-            self.rounds.note_turns(decision.members, len(self.asks))
-            self.turns |= {each.id: len(self.asks) for each in decision.members}
+            self.rounds.note_turns(decision.targets, len(self.asks))
+            self.turns |= {each.id: len(self.asks) for each in decision.targets}
         return decision
 
     def answer(self, name, verdict=Verdict.PASSED, *, was_failing=False):
         self.set_answer(name, Answer(self.turns[name], verdict, "why", was_failing))
 
     def set_answer(self, name, answer):
-        self.members[name] = self.members[name]._replace(answer=answer)
+        self.targets[name] = self.targets[name]._replace(answer=answer)
 
     def pass_round(self):
-        for each in self.decide().members:
+        for each in self.decide().targets:
             self.answer(each.id)
 
 
@@ -51,7 +51,7 @@ class Fleet:
 def fleets(draw):
     count = draw(st.integers(0, 40))
     kinds = st.sampled_from([Kind.FOLLOWER] * 3 + [Kind.PROGRAM])
-    return Fleet(*(member(f"h{n}", draw(st.sampled_from(PATHS)), draw(kinds)) for n in range(count)))
+    return Fleet(*(target(f"h{n}", draw(st.sampled_from(PATHS)), draw(kinds)) for n in range(count)))
 
 
 def changes_for(each):
@@ -60,18 +60,18 @@ def changes_for(each):
 
 @given(fleets())
 def test_a_good_offer_is_checked_by_all_whose_files_change_and_then_run_once_by_each_such_follower(fleet):
-    concerned = [each for each in fleet.members.values() if changes_for(each)]
+    concerned = [each for each in fleet.targets.values() if changes_for(each)]
     followers = [each for each in concerned if each.kind is Kind.FOLLOWER]
     while isinstance(decision := fleet.decide(), Ask):
-        for each in decision.members:
+        for each in decision.targets:
             assert isinstance(fleet.decide(), Wait)
             fleet.answer(each.id)
 
     assert isinstance(decision, Commit)
-    assert fleet.asks[:1] == ([Ask(Step.CHECK, concerned)] if concerned else [])
+    assert fleet.asks[:1] == ([Ask(TrialStep.CHECK, concerned)] if concerned else [])
     passed = []
     for step, wave in fleet.asks[1:]:
-        assert step is Step.SWITCH
+        assert step is TrialStep.SWITCH
         assert 1 <= len(wave) <= max(1, min(len(passed), len(followers) // 4))
         for path, size in Counter(each.path for each in wave).items():
             done, total = (sum(each.path == path for each in some) for some in (passed, followers))
@@ -83,15 +83,15 @@ def test_a_good_offer_is_checked_by_all_whose_files_change_and_then_run_once_by_
 
 
 @given(fleets(), st.data())
-def test_whatever_the_members_do_a_trial_passes_only_without_an_unexcused_failure_or_a_lost_host(fleet, data):
-    sick = {name for name in fleet.members if data.draw(st.integers(0, 5)) == 0}
+def test_whatever_the_targets_do_a_trial_passes_only_without_an_unexcused_failure_or_a_lost_host(fleet, data):
+    sick = {name for name in fleet.targets if data.draw(st.integers(0, 5)) == 0}
     deeds = st.sampled_from([Verdict.PASSED] * 12 + [Verdict.FAILED, Verdict.ABSTAINS, "leaves"])
     done = []
     while isinstance(decision := fleet.decide(), Ask):
-        for each in data.draw(st.permutations(decision.members)):
+        for each in data.draw(st.permutations(decision.targets)):
             done.append((decision.step, each, deed := data.draw(deeds)))
             if deed == "leaves":
-                del fleet.members[each.id]
+                del fleet.targets[each.id]
             else:
                 fleet.answer(each.id, deed, was_failing=each.id in sick)
 
@@ -100,11 +100,11 @@ def test_whatever_the_members_do_a_trial_passes_only_without_an_unexcused_failur
         each
         for step, each, deed in done
         if (deed is Verdict.FAILED and not (each.id in sick and (step, each.path) in vouched))
-        or (deed == "leaves" and step is Step.SWITCH)
+        or (deed == "leaves" and step is TrialStep.SWITCH)
     ]
     assert isinstance(decision, Stop if bad else Commit)
-    assert {each.id for each in bad} <= {each.id for ask in fleet.asks[-1:] for each in ask.members}
-    checked = {each.id for step, each, deed in done if step is Step.CHECK and deed is Verdict.PASSED}
+    assert {each.id for each in bad} <= {each.id for ask in fleet.asks[-1:] for each in ask.targets}
+    checked = {each.id for step, each, deed in done if step is TrialStep.CHECK and deed is Verdict.PASSED}
     switched = [each.id for wave in fleet.rounds.waves for each in wave]
     assert set(switched) <= checked
     assert [name in sick for name in switched] == sorted(name in sick for name in switched)
@@ -112,7 +112,7 @@ def test_whatever_the_members_do_a_trial_passes_only_without_an_unexcused_failur
 
 @pytest.mark.parametrize(("count", "sizes"), [(1, [1]), (5, [1] * 5), (50, [1, 1, 2, 4, 8, 12, 12, 10])])
 def test_waves_double_up_to_a_quarter(count, sizes):
-    fleet = Fleet(*(member(f"h{n}") for n in range(count)))
+    fleet = Fleet(*(target(f"h{n}") for n in range(count)))
     for _ in range(1 + len(sizes)):
         fleet.pass_round()
     assert fleet.decide() == Commit()
@@ -120,22 +120,22 @@ def test_waves_double_up_to_a_quarter(count, sizes):
 
 
 def test_a_failure_stops_the_round_without_waiting_for_the_others():
-    fleet = Fleet(member("a"), member("b"))
+    fleet = Fleet(target("a"), target("b"))
     fleet.decide()
     fleet.answer("a", Verdict.FAILED)
     assert fleet.decide() == Stop(["a: why"])
 
 
 def test_the_answer_to_the_check_is_none_to_the_switch():
-    fleet = Fleet(member("a"))
+    fleet = Fleet(target("a"))
     fleet.pass_round()
-    assert fleet.decide().step is Step.SWITCH
+    assert fleet.decide().step is TrialStep.SWITCH
     assert fleet.decide() == Wait()
     assert fleet.decide(is_overdue=True) == Stop(["a: it has not answered within --timeout"])
 
 
 def test_a_follower_that_is_silent_at_the_check_stops_the_trial_and_may_lack_a_right():
-    fleet = Fleet(member("a"), member("b"))
+    fleet = Fleet(target("a"), target("b"))
     fleet.decide()
     fleet.answer("a")
     (reason,) = fleet.decide(is_overdue=True).reasons
@@ -143,13 +143,13 @@ def test_a_follower_that_is_silent_at_the_check_stops_the_trial_and_may_lack_a_r
     assert "may not read `trials`" in reason
 
 
-@pytest.mark.parametrize("step", Step)
+@pytest.mark.parametrize("step", TrialStep)
 @pytest.mark.parametrize(("path", "is_excused"), [("/shop", True), ("/shop/a", False)])
 def test_a_failing_follower_that_hangs_is_excused_only_if_its_path_has_passed_elsewhere(step, path, is_excused):
-    fleet = Fleet(member("well"), member("sick", path)._replace(problem="it was killed", session_id=1))
+    fleet = Fleet(target("well"), target("sick", path)._replace(problem="it was killed", session_id=1))
     decision = fleet.decide()
     while isinstance(decision, Ask):
-        for each in decision.members:
+        for each in decision.targets:
             if (each.id, decision.step) != ("sick", step):
                 fleet.answer(each.id, was_failing=each.id == "sick")
         decision = fleet.decide(is_overdue=True)
@@ -158,28 +158,28 @@ def test_a_failing_follower_that_hangs_is_excused_only_if_its_path_has_passed_el
 
 
 def test_a_host_that_has_passed_still_stops_the_trial_if_it_takes_that_back_or_leaves():
-    fleet = Fleet(member("a"), member("b"))
+    fleet = Fleet(target("a"), target("b"))
     fleet.pass_round()
     fleet.pass_round()
     fleet.decide()
     fleet.answer("a", Verdict.FAILED)
-    del fleet.members["b"]
+    del fleet.targets["b"]
     assert fleet.decide() == Stop(["a: why", "b has left the group in its trial"])
 
 
 def test_a_latecomer_gets_no_turn_but_counts():
-    fleet = Fleet(member("a"), member("b"), count=2)
+    fleet = Fleet(target("a"), target("b"), count=2)
     fleet.pass_round()
-    fleet.members["late"] = member("late")
-    del fleet.members["b"]
+    fleet.targets["late"] = target("late")
+    del fleet.targets["b"]
     fleet.pass_round()
     assert fleet.decide() == Commit()
-    del fleet.members["late"]
+    del fleet.targets["late"]
     assert fleet.decide() == Stop(["only 1 of 2 hosts remain"])
 
 
 def test_only_the_refusal_of_a_program_stops_a_trial_even_if_its_worker_has_left_since():
-    workers = [member(name, "/shop/a/file", Kind.PROGRAM)._replace(host="api") for name in "abc"]
+    workers = [target(name, "/shop/a/file", Kind.PROGRAM)._replace(host="api") for name in "abc"]
     fleet = Fleet(*workers, count=1)
     fleet.decide()
     assert fleet.decide(is_overdue=True) == Commit()
@@ -189,33 +189,33 @@ def test_only_the_refusal_of_a_program_stops_a_trial_even_if_its_worker_has_left
     fleet.decide()
     fleet.answer("a", Verdict.FAILED, was_failing=True)
     assert fleet.decide() == Wait()
-    fleet.members.clear()
+    fleet.targets.clear()
     assert fleet.decide() == Stop(["api: why (it was failing before, too)"])
 
 
 def test_a_host_is_back_once_its_answer_is_gone_or_belongs_to_the_next_push():
-    fleet = Fleet(*map(member, "abcd"))
+    fleet = Fleet(*map(target, "abcd"))
     for _ in range(4):
         fleet.pass_round()
     fleet.decide()
     fleet.set_answer("a", Answer(100, Verdict.PASSED))
-    fleet.members["b"] = member("b")._replace(problem="it is down")
-    del fleet.members["c"]
-    assert not fleet.rounds.are_back(fleet.members)
-    assert fleet.rounds.stragglers(fleet.members) == [
+    fleet.targets["b"] = target("b")._replace(problem="it is down")
+    del fleet.targets["c"]
+    assert not fleet.rounds.are_back(fleet.targets)
+    assert fleet.rounds.stragglers(fleet.targets) == [
         "b has gone back, but fails: it is down",
         "c has left, and may still run the trial's files",
         "d has not gone back yet",
     ]
     fleet.set_answer("d", None)
-    assert fleet.rounds.are_back(fleet.members)
+    assert fleet.rounds.are_back(fleet.targets)
 
 
 @pytest.mark.parametrize(
     ("earlier", "followed", "queues"),
     [("/shop/a", "/x", True), ("/shop", "/x", True), ("/shop/b", "/shop", True), ("/shop/b", "/shop/a", False)],
 )
-def test_pushes_queue_if_they_share_a_path_or_a_member(earlier, followed, queues):
-    members = {"a": member("a", followed)}
-    assert trial_plan.must_queue("/shop/a", earlier, members) is queues
-    assert trial_plan.must_queue(earlier, "/shop/a", members) is queues
+def test_pushes_queue_if_they_share_a_path_or_a_target(earlier, followed, queues):
+    targets = {"a": target("a", followed)}
+    assert trial_plan.must_queue("/shop/a", earlier, targets) is queues
+    assert trial_plan.must_queue(earlier, "/shop/a", targets) is queues

@@ -14,5 +14,5 @@ The folder `setting` builds one typed value on top of a mirror.
 `registration` maintains one ephemeral znode. `groups` builds groups and service discovery on it and on the mirror, with
 the formats of `service_formats`.
 
-`member` takes part in deploys, for `zkstore follow` and for a setting. `report_group` decides the ACLs of its report.
+`deploy_target` takes part in deploys, for `zkstore follow` and for a setting. `report_group` keeps its report.
 """

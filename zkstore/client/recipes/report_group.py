@@ -1,4 +1,4 @@
-"""Keeps a member's report in its group. Both get no more access than their parents give."""
+"""Keeps a target's report in its group. Both get no more access than their parents give."""
 
 from contextlib import suppress
 from functools import partial
@@ -21,7 +21,7 @@ _OWN: Final = CREATOR_ACL + READ_ACL  # A follower does not know the login of th
 
 
 class ReportZnode(Registration):
-    """The report of a member of `group`, which follows the path `followed`. Entering raises RequestError."""
+    """The report of a target of `group`, which follows the path `followed`. Entering raises RequestError."""
 
     def __init__(self, client: RecipeClient, group: str, followed: str, data: bytes) -> None:
         super().__init__(client, child_of(group, _PREFIX), data, sequential=True)
@@ -36,7 +36,7 @@ class ReportZnode(Registration):
         of_group = await new_acls.acl_of(lease.client, self._group)
         for acl in _report_acls(of_group):
             self._acl = acl
-            with suppress(InvalidAclError):  # The member has no login, or may not use a scheme of the group's ACL.
+            with suppress(InvalidAclError):  # The target has no login, or may not use a scheme of the group's ACL.
                 return await create()
         self._acl = OPEN_ACL  # With inheritAcl, a server replaces it by the group's.
         try:
@@ -61,7 +61,7 @@ def _report_acls(of_group: tuple[Acl, ...]) -> list[tuple[Acl, ...]]:
 
 
 async def _protect(client: Operations, report: str) -> None:
-    """Keep strangers from writing a report, if the member has a login. It may lack the right to replace the znode."""
+    """Keep strangers from writing a report, if the target has a login. It may lack the right to replace the znode."""
     with suppress(InvalidAclError, NoNodeError):
         if public_perms(await new_acls.acl_of(client, report)) & WRITE:
             await client.set_acl(report, _OWN)

@@ -1,4 +1,4 @@
-"""Reads the JSON that members of a deploy store in znodes. Other clients may have written anything there."""
+"""Reads the JSON that targets of a deploy store in znodes. Other clients may have written anything there."""
 
 import json
 from typing import Any

@@ -1,8 +1,8 @@
-"""What a member of a group reports: a follower, or a program with a setting. The manual's formats.md defines it.
+"""What a target of a group reports: a follower, or a program with a setting. The manual's formats.md defines it.
 
 Hosts are upgraded before pushers, and a pusher refuses a report of a later version. So the four fields of version 1
 stay as they are, and all others are in the object `member`, which has its own version. A reader that does not know that
-one sees a member without an id, which takes no turns.
+one sees a target without an id, which takes no turns.
 """
 
 import json
@@ -32,7 +32,7 @@ class Verdict(Enum):
 
 
 class Answer(NamedTuple):
-    """A member's answer to its turn.
+    """A target's answer to its turn.
 
     Attributes:
         turn_zxid: the mzxid of the turn's znode. Each step of a trial has another.
@@ -47,7 +47,7 @@ class Answer(NamedTuple):
 
 
 class Report(NamedTuple):
-    """A member's state. No text in it may quote a value, since more users may read the group than the files.
+    """A target's state. No text in it may quote a value, since more users may read the group than the files.
 
     Attributes:
         path: the znode that it follows, including any chroot.
@@ -55,7 +55,7 @@ class Report(NamedTuple):
             state's `newest_zxid`, or more if it has refused it. A program gives its znode's mzxid, or 0 without one.
         problem: why that attempt failed, or "" if the files are in place and the command has succeeded.
         host: the name of its machine.
-        id: random for each process; it names the member's turn. With "", none of the later fields is known.
+        id: random for each process; it names the target's turn. With "", none of the later fields is known.
         folder: a follower's DIR, which tells two on one host apart.
         session_id: the session that read the state of `zxid`, or 0 before its first attempt.
         runs: the version that it last applied with success, which is an offer's while it has switched to one.
@@ -75,13 +75,13 @@ class Report(NamedTuple):
 
     @property
     def name(self) -> str:
-        """The member's name for people."""
+        """The target's name for people."""
         return f"{self.host}:{self.folder}" if self.folder else self.host
 
     def is_fresh(self, own: Stat) -> bool:
         """Return whether `zxid` belongs to the servers' present data, given the Stat of the report's znode.
 
-        After a lost session, a member stores its last report again, although the servers may have been wiped. One
+        After a lost session, a target stores its last report again, although the servers may have been wiped. One
         without an id does not name its session, but it cannot know of a txn after its own.
         """
         return self.session_id == own.ephemeral_owner if self.id else self.zxid < own.mzxid
@@ -102,7 +102,7 @@ class Report(NamedTuple):
 
     @staticmethod
     def decode(data: bytes | None) -> Report:
-        """Read a group member's data. Raises ValueError if it is no report, or one of a later version."""
+        """Read a group target's data. Raises ValueError if it is no report, or one of a later version."""
         match fields := fields_of(data):
             case {"version": int(version)} if version > _VERSION:
                 raise ValueError(f"its report has format version {version}, which needs a newer zkstore; upgrade")
@@ -116,14 +116,14 @@ def _with_member(report: Report, fields: object) -> Report:
     match fields:
         case {
             "version": 1,
-            "id": str(member_id),
+            "id": str(target_id),
             "kind": "follower" | "program" as kind,
             "folder": str(folder),
             "session_id": int(session_id),
             **rest,
-        } if _ID.fullmatch(member_id):
+        } if _ID.fullmatch(target_id):
             return report._replace(
-                id=member_id,
+                id=target_id,
                 kind=Kind(kind),
                 folder=encodable(folder),
                 session_id=session_id,
@@ -151,5 +151,5 @@ def newest_zxid(stats: Iterable[Stat]) -> int:
 
 
 def head_count(reports: Iterable[Report]) -> int:
-    """Count members as `--wait` does: each follower, but a program's workers only once for each host and path."""
+    """Count targets as `--wait` does: each follower, but a program's workers only once for each host and path."""
     return len({(each.host, each.path) if each.kind is Kind.PROGRAM else index for index, each in enumerate(reports)})

@@ -4,11 +4,11 @@ All are ephemerals of one session of the pusher, in `GROUP/trials`:
 
     trial-SESSION                      the `Record`: the pushed path, and later the changes
     trial-SESSION.zkstore-offer%2Fa    an offer: the new value of the file /a, with that file's ACL
-    turn-ID                            a `Turn`: asks the member with that id to check the offer, or to switch to it
+    turn-ID                            a `TrialTurn`: asks the target with that id to check the offer, or to switch to it
 
 The pusher creates the record without changes, to queue. Then one txn sets it with the changes, creates all offers, and
-rewrites listings (`trial_listing`). Members may write in GROUP, so only that rewrite shows who has made the offer. Then
-the pusher creates and sets turns, and each member answers in its report (`reports.Answer`).
+rewrites listings (`trial_listing`). Targets may write in GROUP, so only that rewrite shows who has made the offer. Then
+the pusher creates and sets turns, and each target answers in its report (`reports.Answer`).
 
 Each path in a value or a name includes any chroot.
 """
@@ -37,8 +37,8 @@ class Change(Enum):
     GONE = "gone"
 
 
-class Step(Enum):
-    CHECK = "check"  # Test the offer, but switch nothing. All members get this first.
+class TrialStep(Enum):
+    CHECK = "check"  # Test the offer, but switch nothing. All targets get this first.
     SWITCH = "switch"  # Run the offer until the turn has gone. Only followers get this.
 
 
@@ -74,21 +74,21 @@ class Record(NamedTuple):
         raise ValueError("the trial's record is damaged")
 
 
-class Turn(NamedTuple):
+class TrialTurn(NamedTuple):
     """The value of a turn. `trial` is the name of the record's znode."""
 
     trial: str
-    step: Step
+    step: TrialStep
 
     def encode(self) -> bytes:
         return json.dumps({"version": _VERSION, "trial": self.trial, "step": self.step.value}).encode()
 
     @staticmethod
-    def decode(data: bytes | None) -> Turn:
+    def decode(data: bytes | None) -> TrialTurn:
         """Raises ValueError, as `Record.decode` does."""
         match _fields_of(data):
             case {"version": 1, "trial": str(trial), "step": "check" | "switch" as step} if is_record_name(trial):
-                return Turn(trial, Step(step))
+                return TrialTurn(trial, TrialStep(step))
         raise ValueError("the turn is damaged")
 
 
@@ -120,8 +120,8 @@ def record_path(group: str, trial: str) -> str:
     return f"{place_of(group)}/{trial}"
 
 
-def turn_path(group: str, member_id: str) -> str:
-    return f"{place_of(group)}/turn-{member_id}"
+def turn_path(group: str, target_id: str) -> str:
+    return f"{place_of(group)}/turn-{target_id}"
 
 
 def offer_path(group: str, trial: str, file: str) -> str:

@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from zkstore.client.client import Client
 from zkstore.client.new_acls import UNREADABLE, AclNeededError, acl_of_value, acls_of
-from zkstore.deploy.push.push_plan import Step, Verb
+from zkstore.deploy.push.push_plan import Operation, Verb
 from zkstore.model.acl import Acl, is_hidden
 from zkstore.model.public import is_public
 from zkstore.model.text_paths import parent_of
@@ -27,7 +27,7 @@ class Access(NamedTuple):
 
 
 async def decide(
-    client: Client, steps: Sequence[Step], given: tuple[Acl, ...] | None, *, files: Set[str], closed: Set[str]
+    client: Client, steps: Sequence[Operation], given: tuple[Acl, ...] | None, *, files: Set[str], closed: Set[str]
 ) -> Access:
     """Judge a plan's steps. `given` is `--acl`, `files` are the paths of all files, and `closed` is a part of them."""
     try:
@@ -60,7 +60,7 @@ async def decide(
 
 
 async def digest_refusals(
-    client: Client, steps: Sequence[Step], shared: Iterable[str], new: Mapping[str, tuple[Acl, ...]]
+    client: Client, steps: Sequence[Operation], shared: Iterable[str], new: Mapping[str, tuple[Acl, ...]]
 ) -> list[str]:
     """Refuse to put the digest of a closed znode into a public listing. Each of `shared` exists, or is in `new`."""
     written = {step.path for step in steps if step.verb in (Verb.CREATE, Verb.SET)}
@@ -77,7 +77,7 @@ async def digest_refusals(
 
 
 async def _of_new_znodes(
-    client: Client, steps: Sequence[Step], given: tuple[Acl, ...] | None
+    client: Client, steps: Sequence[Operation], given: tuple[Acl, ...] | None
 ) -> dict[str, tuple[Acl, ...]]:
     # One znode stands for all that have its ACL. A value that everybody may read already cannot leak.
     deletes = await acls_of(client, (step.path for step in steps if step.verb is Verb.DELETE))

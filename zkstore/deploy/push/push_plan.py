@@ -64,7 +64,7 @@ class Verb(Enum):
     CHECK = "check"
 
 
-class Step(NamedTuple):
+class Operation(NamedTuple):
     """One operation of the txn. `old` is the znode as it was read, unless it is to be created."""
 
     verb: Verb
@@ -111,8 +111,8 @@ class Plan:
         unpushed: the topmost other znodes that are not in the folder, without ephemerals.
     """
 
-    steps: list[Step] = field(default_factory=list)
-    upgrades: dict[str, Step] = field(default_factory=dict)
+    steps: list[Operation] = field(default_factory=list)
+    upgrades: dict[str, Operation] = field(default_factory=dict)
     conflicts: list[Conflict] = field(default_factory=list)
     refusals: list[str] = field(default_factory=list)
     kept: list[Kept] = field(default_factory=list)
@@ -120,7 +120,7 @@ class Plan:
     unpushed: list[str] = field(default_factory=list)
 
     @property
-    def writes(self) -> list[Step]:
+    def writes(self) -> list[Operation]:
         return [step for step in self.steps if step.verb is not Verb.CHECK]
 
     @property
@@ -210,7 +210,9 @@ class _Planner:
                 self._create(path, None)
         # The listings come last, because the files decide them.
         for path, index in created.items():
-            self._plan.steps[index] = Step(Verb.CREATE, path, None, self._listing_of(path, self._folders[path].marks))
+            self._plan.steps[index] = Operation(
+                Verb.CREATE, path, None, self._listing_of(path, self._folders[path].marks)
+            )
         for path in updated:
             self._update_folder(path)
             self._plan.unpushed += filter(self._is_unpushed, self._tree.children(path))
@@ -274,7 +276,7 @@ class _Planner:
 
     def _delete(self, path: str) -> None:
         self._deleted.add(path)
-        self._write(Step(Verb.DELETE, path, self._tree.znodes[path]))
+        self._write(Operation(Verb.DELETE, path, self._tree.znodes[path]))
 
     # --- files ------------------------------------------------------------------------------------
 
@@ -287,7 +289,7 @@ class _Planner:
         self._list(path, listing.digest_mark(data) if is_shared else listing.NO_MARK)
         if old is not None and (old.data or b"") == data:
             if not is_shared:  # A digest claims nothing, so a busy program need not make this push start again.
-                self._plan.steps.append(Step(Verb.CHECK, path, old))
+                self._plan.steps.append(Operation(Verb.CHECK, path, old))
                 self._folders[parent_of(path)].claims_a_file |= not self._tree.is_pushed(path)
             return
 
@@ -301,7 +303,7 @@ class _Planner:
         else:
             if is_changed_there:
                 self._protect_file(path, may_merge=may_merge)
-            self._write(Step(Verb.SET, path, old, data))
+            self._write(Operation(Verb.SET, path, old, data))
 
     def _is_folder(self, path: str) -> bool:
         """Return whether a znode cannot be a file. A program's lock on it does not make it a folder."""
@@ -314,9 +316,9 @@ class _Planner:
         if self._tree.mark(path) is not None:
             zxid = self._tree.znodes[parent_of(path)].stat.pzxid  # No stat has the time of a delete.
             self._protect(Conflict(path, "was deleted by somebody else", zxid, may_merge=may_merge))
-        self._write(Step(Verb.CREATE, path, None, data))
+        self._write(Operation(Verb.CREATE, path, None, data))
 
-    def _write(self, step: Step) -> None:
+    def _write(self, step: Operation) -> None:
         self._plan.steps.append(step)
         if step.path != self._tree.top:
             self._folders[parent_of(step.path)].is_changed = True
@@ -333,7 +335,7 @@ class _Planner:
         excluded = {
             name: self._excluded_mark(child) for name in before if self._is_excluded(child := child_of(path, name))
         }
-        write = Step(Verb.SET, path, old, self._listing_of(path, folder.marks | excluded))
+        write = Operation(Verb.SET, path, old, self._listing_of(path, folder.marks | excluded))
         if not self._choices.has_listings:
             is_written = listing.is_listing(old.data)  # An earlier push has left it.
         elif found is None:
@@ -349,7 +351,7 @@ class _Planner:
             is_outdated = found.is_version_1 or path == self._tree.top or folder.marks != included
             if is_outdated and before and not is_written:
                 self._plan.upgrades[path] = write
-        self._plan.steps.append(write if is_written else Step(Verb.CHECK, path, old))
+        self._plan.steps.append(write if is_written else Operation(Verb.CHECK, path, old))
 
     def _excluded_mark(self, path: str) -> str:
         """Return the next mark of a listed name that this push leaves alone. It must not make the file push's."""
@@ -360,7 +362,7 @@ class _Planner:
             return mark
         if old is None or mark != listing.NO_MARK or not self._tree.is_pushed(path):
             return listing.FOREIGN
-        self._plan.steps.append(Step(Verb.CHECK, path, old))
+        self._plan.steps.append(Operation(Verb.CHECK, path, old))
         return listing.NO_MARK
 
     def _listing_of(self, path: str, marks: Mapping[str, str]) -> bytes | None:

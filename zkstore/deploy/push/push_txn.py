@@ -7,7 +7,7 @@ from zkstore.client import internals
 from zkstore.client.client import Client
 from zkstore.client.transaction import Transaction, request_bytes
 from zkstore.deploy.formats import listing
-from zkstore.deploy.push.push_plan import Step, Verb
+from zkstore.deploy.push.push_plan import Operation, Verb
 from zkstore.model import acl as acls
 from zkstore.model.acl import Acl, Identity
 from zkstore.restoring.logins import Rights
@@ -58,7 +58,7 @@ class Txn(NamedTuple):
         return request_bytes(self.transaction) + self.login_bytes
 
 
-def build(client: Client, steps: Iterable[Step], new_acls: Mapping[str, tuple[Acl, ...]], pusher: Pusher) -> Txn:
+def build(client: Client, steps: Iterable[Operation], new_acls: Mapping[str, tuple[Acl, ...]], pusher: Pusher) -> Txn:
     """Return the txn of a plan's steps. `new_acls` has the ACL of each znode that they create."""
     transaction = client.transaction()
     for verb, path, old, data in steps:

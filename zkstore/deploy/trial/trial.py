@@ -21,16 +21,16 @@ from typing import Final, NamedTuple, Protocol
 import anyio
 
 from zkstore import errors
-from zkstore.client import host_tables, internals
+from zkstore.client import internals, report_reading
 from zkstore.client.client import Client
-from zkstore.client.host_tables import LiveGroup
+from zkstore.client.report_reading import LiveGroup
 from zkstore.client.retrying import SESSION_ERRORS
 from zkstore.deploy.formats import reports, trials
 from zkstore.deploy.formats.reports import Report
-from zkstore.deploy.formats.trials import Change, Step
-from zkstore.deploy.push import pushing
+from zkstore.deploy.formats.trials import Change, TrialStep
+from zkstore.deploy.push import push_sender
+from zkstore.deploy.push.push_sender import Prepared, Push
 from zkstore.deploy.push.push_txn import Pusher
-from zkstore.deploy.push.pushing import Prepared, Push
 from zkstore.deploy.trial import trial_plan, trial_znodes
 from zkstore.deploy.trial.trial_plan import Ask, Commit, Rounds, Stop, Wait
 from zkstore.deploy.trial.trial_znodes import AT_ONCE, ENDED, StoppedError, TrialZnodes
@@ -42,7 +42,7 @@ _UNREADABLE_ADVICE: Final = (
 )
 
 
-class State(Enum):
+class TrialState(Enum):
     GATHERING = auto()
     QUEUED = auto()
     TRYING = auto()
@@ -51,20 +51,20 @@ class State(Enum):
     ENDED = auto()
 
 
-class Hosts(NamedTuple):
-    """The group that tries a push, how many members it must have, and the time for each round."""
+class TrialOptions(NamedTuple):
+    """The group that tries a push, how many targets it must have, and the time for each round."""
 
     group: str
     count_min: int
     timeout_s: float
 
 
-class Progress(Protocol):
+class TrialListener(Protocol):
     """Hears of a trial as it goes. Hosts have written parts of these texts."""
 
     def on_note(self, text: str) -> None: ...
 
-    def on_round(self, step: Step, members: list[Report]) -> None: ...
+    def on_round(self, step: TrialStep, targets: list[Report]) -> None: ...
 
 
 class Trial:
@@ -77,11 +77,11 @@ class Trial:
                 stragglers = await trial.wait_until_back()
 
     Attributes:
-        untried: after `run`, the changed files that no member has tried.
+        untried: after `run`, the changed files that no target has tried.
     """
 
     def __init__(
-        self, client: Client, new_client: Callable[[], Client], push: Push, hosts: Hosts, progress: Progress
+        self, client: Client, new_client: Callable[[], Client], push: Push, hosts: TrialOptions, progress: TrialListener
     ) -> None:
         self._client = client
         self._new_client = new_client
@@ -93,7 +93,7 @@ class Trial:
         self._group: LiveGroup
         self._rounds: Rounds | None = None
         self._changed_by_others: list[str] = []
-        self.state = State.GATHERING
+        self.state = TrialState.GATHERING
         self.untried: list[str] = []
 
     async def __aenter__(self) -> Trial:
@@ -107,14 +107,14 @@ class Trial:
         try:
             prepared = await self._run()
         except StoppedError:
-            self.state = State.STOPPED
+            self.state = TrialState.STOPPED
             raise
         except errors.RequestError as error:
             if self._rounds is None:
                 raise
-            self.state = State.STOPPED  # The user must still learn whether the hosts are back.
+            self.state = TrialState.STOPPED  # The user must still learn whether the hosts are back.
             raise StoppedError(str(error)) from None
-        self.state = State.STOPPED if prepared.plan.is_refused else State.ENDED
+        self.state = TrialState.STOPPED if prepared.plan.is_refused else TrialState.ENDED
         if not self._is_new(prepared):
             self.untried = self._untried_files(prepared)
         return prepared
@@ -123,13 +123,13 @@ class Trial:
         """After a stop or a refusal, wait for the followers that have switched. Describe those that are not well."""
         stragglers = []
         if (rounds := self._rounds) and rounds.waves:
-            await self._until(lambda: rounds.are_back(self._group.members), self._hosts.timeout_s)
-            stragglers = rounds.stragglers(self._group.members)
-        self.state = State.ENDED
+            await self._until(lambda: rounds.are_back(self._group.targets), self._hosts.timeout_s)
+            stragglers = rounds.stragglers(self._group.targets)
+        self.state = TrialState.ENDED
         return stragglers
 
     async def _run(self) -> Prepared:
-        prepared = await pushing.run(self._client, self._push, applies=False)
+        prepared = await push_sender.run(self._client, self._push, applies=False)
         if prepared.plan.is_refused:
             return prepared
         if self._is_new(prepared) or not await self._gather(prepared):
@@ -145,8 +145,8 @@ class Trial:
                     return offered
                 if offered:
                     await self._go_through_rounds(znodes, offered)
-                self.state = State.WRITING
-            if self.state is not State.WRITING:
+                self.state = TrialState.WRITING
+            if self.state is not TrialState.WRITING:
                 raise StoppedError(ENDED)
             # Outside the scope, because a commit that was sent must be seen through.
             return await self._commit(znodes, offered) if offered else await self._write()
@@ -156,12 +156,12 @@ class Trial:
     async def _gather(self, prepared: Prepared) -> bool:
         """Wait for enough hosts, and return whether the push needs a place in the queue."""
         group = self._hosts.group
-        async with pushing.failing_in_long_outage(self._client):
+        async with push_sender.failing_in_long_outage(self._client):
             try:
-                self._group = await self._stack.enter_async_context(host_tables.watch_group(self._client, group))
+                self._group = await self._stack.enter_async_context(report_reading.watch_group(self._client, group))
             except errors.NoAuthError:
                 raise StoppedError(f"you may not read the group {group}", AT_ONCE) from None
-            if pushing.changes_of(self._push, prepared):
+            if push_sender.changes_of(self._push, prepared):
                 await self._wait_for_hosts()
             # Even a push that changes nothing queues, or an earlier one would replace it afterwards.
             if not self._can_be_tried(prepared) and not self._earlier_pushes(math.inf):
@@ -188,11 +188,11 @@ class Trial:
         group, count, _ = self._hosts
         if unreadable := self._group.now.unreadable_count():
             return f"you may not read {unreadable} of the reports in {group}"
-        present = reports.head_count(trial_plan.related(self._group.members, self._top))
+        present = reports.head_count(trial_plan.related(self._group.targets, self._top))
         return f"{group} has {present} of {count} hosts for {self._push.top}" if present < count else ""
 
     async def _queue(self, znodes: TrialZnodes) -> None:
-        self.state = State.QUEUED
+        self.state = TrialState.QUEUED
         await znodes.join_queue()
         await self._group.sync()
         czxid = self._require_record(znodes)
@@ -202,7 +202,7 @@ class Trial:
 
     def _earlier_pushes(self, czxid: float) -> list[str]:
         earlier = (record.path for record, stat in self._group.now.records() if stat.czxid < czxid)
-        return [top for top in earlier if trial_plan.must_queue(self._top, top, self._group.members)]
+        return [top for top in earlier if trial_plan.must_queue(self._top, top, self._group.targets)]
 
     def _require_record(self, znodes: TrialZnodes) -> int:
         """Return the czxid of the trial's record."""
@@ -220,17 +220,17 @@ class Trial:
         """
         self._push = self._push._replace(stamp=self._push.stamp._replace(time_ms=time.time_ns() // 1_000_000))
         pusher = await self._client.retry(Pusher.of, self._client)
-        for _ in range(pushing.ATTEMPTS_MAX):
-            prepared = await pushing.run(self._client, self._push, applies=False)
+        for _ in range(push_sender.ATTEMPTS_MAX):
+            prepared = await push_sender.run(self._client, self._push, applies=False)
             if prepared.plan.is_refused:
                 return prepared
-            if pushing.changes_of(self._push, prepared):
+            if push_sender.changes_of(self._push, prepared):
                 await self._wait_for_hosts()  # They may have left while it was queued.
             if not self._can_be_tried(prepared):
                 return None
             try:
                 mzxids = await znodes.offer(self._push, prepared, pusher)
-            except pushing.RACES as error:
+            except push_sender.RACES as error:
                 self._require_record(znodes)
                 failure = error
                 continue
@@ -245,7 +245,7 @@ class Trial:
         self._group.wake()
 
     async def _go_through_rounds(self, znodes: TrialZnodes, offered: Prepared) -> None:
-        self.state = State.TRYING
+        self.state = TrialState.TRYING
         rounds = self._rounds = Rounds(self._top, self._changed(offered), self._hosts.count_min)
         deadline_s = math.inf
         told: set[str] = set()
@@ -253,14 +253,14 @@ class Trial:
             self._require_record(znodes)
             if self._changed_by_others:
                 raise StoppedError(f"somebody has changed {self._changed_by_others[0]}")
-            decision = rounds.decide(self._group.members, is_overdue=anyio.current_time() >= deadline_s)
+            decision = rounds.decide(self._group.targets, is_overdue=anyio.current_time() >= deadline_s)
             for text in sorted(set(rounds.left_out.values()) - told):
                 self._progress.on_note(text)
                 told.add(text)
             match decision:
-                case Ask(step, members):
-                    self._progress.on_round(step, members)
-                    for batch in batched(members, _TURNS_IN_TXN_MAX, strict=False):
+                case Ask(step, targets):
+                    self._progress.on_round(step, targets)
+                    for batch in batched(targets, _TURNS_IN_TXN_MAX, strict=False):
                         rounds.note_turns(batch, await znodes.give_turns(batch, step))
                     deadline_s = anyio.current_time() + self._hosts.timeout_s
                 case Wait():
@@ -274,8 +274,8 @@ class Trial:
     # --- WRITING ----------------------------------------------------------------------------------
 
     async def _write(self) -> Prepared:
-        self.state = State.WRITING
-        return await pushing.run(self._client, self._push, applies=True)
+        self.state = TrialState.WRITING
+        return await push_sender.run(self._client, self._push, applies=True)
 
     async def _commit(self, znodes: TrialZnodes, offered: Prepared) -> Prepared:
         """Plan again, and commit only the tried files, and only while the hosts still run them."""
@@ -287,12 +287,12 @@ class Trial:
                 prepared.plan.refusals.append(ENDED)
             prepared.txn.transaction.check(znodes.record_path)
 
-        return await pushing.run(self._client, self._push, applies=True, guard=guard)
+        return await push_sender.run(self._client, self._push, applies=True, guard=guard)
 
     def _files_of(self, prepared: Prepared) -> dict[str, tuple[Change, int | None]]:
         """Return each change, with a zxid of the file that it replaces. The new values are always the folder's."""
         found: dict[str, tuple[Change, int | None]] = {}
-        for path, change in pushing.changes_of(self._push, prepared).items():
+        for path, change in push_sender.changes_of(self._push, prepared).items():
             old = prepared.tree.znodes.get(path)
             if old is None or change is Change.GONE:
                 found[path] = (change, None)
@@ -311,14 +311,14 @@ class Trial:
         return self._push.top not in prepared.tree.znodes
 
     def _changed(self, prepared: Prepared) -> set[str]:
-        return set(map(self._on_server, pushing.changes_of(self._push, prepared)))
+        return set(map(self._on_server, push_sender.changes_of(self._push, prepared)))
 
     def _can_be_tried(self, prepared: Prepared) -> bool:
-        return not self._is_new(prepared) and bool(trial_plan.concerned(self._group.members, self._changed(prepared)))
+        return not self._is_new(prepared) and bool(trial_plan.concerned(self._group.targets, self._changed(prepared)))
 
     def _untried_files(self, prepared: Prepared) -> list[str]:
         untried = set(self._rounds.untried()) if self._rounds else self._changed(prepared)
-        changes = pushing.changes_of(self._push, prepared)
+        changes = push_sender.changes_of(self._push, prepared)
         return [
             path for path, kind in changes.items() if kind is not Change.FOLDER and self._on_server(path) in untried
         ]

@@ -1,17 +1,17 @@
 """What a trial decides: whom it waits for, who is asked, who switches next, and when it stops. It does no I/O.
 
-A trial asks in rounds. In the first, all members whose files change check the offer. In each later one, a wave of the
-followers that have passed the check switches to it. This is what counts of a member that was asked:
+A trial asks in rounds. In the first, all targets whose files change check the offer. In each later one, a wave of the
+followers that have passed the check switches to it. This is what counts of a target that was asked:
 
     it                  a program     a follower that checks     a follower that switches
     passes              vouches       waits for its wave         vouches
     abstains            is left out   is left out                is left out
     fails               STOP          STOP                       STOP
-    fails, as before    is left out if a member with the same path has passed that step; otherwise STOP
+    fails, as before    is left out if a target with the same path has passed that step; otherwise STOP
     leaves the group    is ignored    is ignored                 STOP, also after it has passed
     is silent too long  is left out   fails                      fails
 
-A trial also stops once fewer members remain than the user expects. All paths here include any chroot.
+A trial also stops once fewer targets remain than the user expects. All paths here include any chroot.
 """
 
 from collections import Counter
@@ -20,10 +20,10 @@ from typing import Final, NamedTuple
 
 from zkstore.deploy.formats import reports
 from zkstore.deploy.formats.reports import Answer, Kind, Report, Verdict
-from zkstore.deploy.formats.trials import Step
+from zkstore.deploy.formats.trials import TrialStep
 from zkstore.model.text_paths import ancestors, is_within
 
-type Members = Mapping[str, Report]
+type Targets = Mapping[str, Report]
 """The present reports of a group, by their ids. One without an id has some other unique key."""
 
 _SILENT: Final = "it has not answered within --timeout"
@@ -32,10 +32,10 @@ _SILENT_AT_CHECK: Final = f"{_SILENT}; it is busy, or may not read `trials` in i
 
 
 class Ask(NamedTuple):
-    """Give these members a turn, and call `Rounds.note_turns`."""
+    """Give these targets a turn, and call `Rounds.note_turns`."""
 
-    step: Step
-    members: list[Report]
+    step: TrialStep
+    targets: list[Report]
 
 
 class Wait(NamedTuple):
@@ -57,36 +57,36 @@ def overlap(one: str, other: str) -> bool:
     return is_within(one, other) or is_within(other, one)
 
 
-def related(members: Members, top: str) -> list[Report]:
-    """Return the members that `--wait` counts for a push to `top`."""
+def related(targets: Targets, top: str) -> list[Report]:
+    """Return the targets that `--wait` counts for a push to `top`."""
     return [
         each
-        for each in members.values()
+        for each in targets.values()
         if is_within(each.path, top) or (each.kind is Kind.FOLLOWER and is_within(top, each.path))
     ]
 
 
-def concerned(members: Members, changed: Collection[str]) -> list[Report]:
-    """Return the members that take turns, and whose own files change. A program has only the one at its path."""
+def concerned(targets: Targets, changed: Collection[str]) -> list[Report]:
+    """Return the targets that take turns, and whose own files change. A program has only the one at its path."""
     above = {folder for path in changed for folder in ancestors(path)}
     return [
         each
-        for each in members.values()
+        for each in targets.values()
         if _takes_turns(each) and (each.path in changed or (each.kind is Kind.FOLLOWER and each.path in above))
     ]
 
 
-def _takes_turns(member: Report) -> bool:
+def _takes_turns(target: Report) -> bool:
     """A follower with a problem before its first attempt may not read its path, and would never answer."""
-    is_locked_out = member.kind is Kind.FOLLOWER and member.problem and not member.session_id
-    return bool(member.id) and not is_locked_out
+    is_locked_out = target.kind is Kind.FOLLOWER and target.problem and not target.session_id
+    return bool(target.id) and not is_locked_out
 
 
-def must_queue(top: str, earlier_top: str, members: Members) -> bool:
-    """Return whether two pushes share a path or a member. A member has only one turn at a time."""
+def must_queue(top: str, earlier_top: str, targets: Targets) -> bool:
+    """Return whether two pushes share a path or a target. A target has only one turn at a time."""
     return overlap(top, earlier_top) or any(
         each.kind is Kind.FOLLOWER and is_within(top, each.path) and is_within(earlier_top, each.path)
-        for each in members.values()
+        for each in targets.values()
     )
 
 
@@ -107,22 +107,22 @@ def _wave_size(passed: int, total: int) -> int:
     return max(1, min(passed, total // 4))
 
 
-class _Turns:
-    """The members that were asked for one step, by their ids, and what they have answered."""
+class _StepAnswers:
+    """The targets that were asked for one step, by their ids, and what they have answered."""
 
     def __init__(self) -> None:
         self.asked: dict[str, Report] = {}
         self.zxids: dict[str, int] = {}
         self.answers: dict[str, Answer] = {}
 
-    def hear(self, members: Members) -> None:
-        """Take each member's newest answer to its turn. An answer outlasts its member."""
+    def hear(self, targets: Targets) -> None:
+        """Take each target's newest answer to its turn. An answer outlasts its target."""
         for key, zxid in self.zxids.items():
-            if key in members and (answer := members[key].answer) and answer.turn_zxid == zxid:
+            if key in targets and (answer := targets[key].answer) and answer.turn_zxid == zxid:
                 self.answers[key] = answer
 
-    def silent(self, members: Members) -> list[Report]:
-        return [each for key, each in self.asked.items() if key in members and key not in self.answers]
+    def silent(self, targets: Targets) -> list[Report]:
+        return [each for key, each in self.asked.items() if key in targets and key not in self.answers]
 
     def with_verdict(self, verdict: Verdict) -> list[Report]:
         return [
@@ -130,7 +130,7 @@ class _Turns:
         ]
 
     def objections(self, *, is_round_over: bool) -> list[str]:
-        """Until a round is over, another member may still pass, and so excuse one that was failing before."""
+        """Until a round is over, another target may still pass, and so excuse one that was failing before."""
         vouched = {each.path for each in self.with_verdict(Verdict.PASSED)}
         found = []
         for each in self.with_verdict(Verdict.FAILED):
@@ -143,67 +143,67 @@ class _Turns:
 
 
 class Rounds:
-    """The decisions of one trial, which changes the `changed` paths below `top`, and needs `count` members.
+    """The decisions of one trial, which changes the `changed` paths below `top`, and needs `count` targets.
 
-    Call `decide` at the start, after `note_turns`, and whenever the members change, until it commits or stops.
+    Call `decide` at the start, after `note_turns`, and whenever the targets change, until it commits or stops.
 
     Attributes:
         waves: the followers that were asked to switch.
-        left_out: a sentence on each member that neither passes nor stops the trial, after its round.
+        left_out: a sentence on each target that neither passes nor stops the trial, after its round.
     """
 
     def __init__(self, top: str, changed: Collection[str], count: int) -> None:
         self._top = top
         self._changed = changed
         self._count = count
-        self._checks = _Turns()
-        self._switches = _Turns()
-        self._step: Step | None = None
+        self._checks = _StepAnswers()
+        self._switches = _StepAnswers()
+        self._step: TrialStep | None = None
         self._programs: dict[str, Report] = {}
         self.waves: list[list[Report]] = []
         self.left_out: dict[str, str] = {}
 
-    def decide(self, members: Members, *, is_overdue: bool = False) -> Decision:
+    def decide(self, targets: Targets, *, is_overdue: bool = False) -> Decision:
         """`is_overdue` says that the time for the present round is over."""
-        self._checks.hear(members)
-        self._switches.hear(members)
+        self._checks.hear(targets)
+        self._switches.hear(targets)
         turns = self._turns_of(self._step)
         if is_overdue:
-            self._fail_silent_followers(turns, members)
-        silent = turns.silent(members)
-        if reasons := [*turns.objections(is_round_over=is_overdue or not silent), *self._losses(members)]:
+            self._fail_silent_followers(turns, targets)
+        silent = turns.silent(targets)
+        if reasons := [*turns.objections(is_round_over=is_overdue or not silent), *self._losses(targets)]:
             return Stop(list(dict.fromkeys(reasons)))  # A program's workers all say the same.
         if silent and not is_overdue:
             return Wait()
         self._leave_out(turns, silent)
-        return self._next_round(members)
+        return self._next_round(targets)
 
-    def note_turns(self, members: Iterable[Report], zxid: int) -> None:
-        """Note that these members of the last `Ask` got their turns in the txn `zxid`."""
-        self._turns_of(self._step).zxids |= {each.id: zxid for each in members}
+    def note_turns(self, targets: Iterable[Report], zxid: int) -> None:
+        """Note that these targets of the last `Ask` got their turns in the txn `zxid`."""
+        self._turns_of(self._step).zxids |= {each.id: zxid for each in targets}
 
-    def _turns_of(self, step: Step | None) -> _Turns:
-        return self._switches if step is Step.SWITCH else self._checks
+    def _turns_of(self, step: TrialStep | None) -> _StepAnswers:
+        return self._switches if step is TrialStep.SWITCH else self._checks
 
-    def _fail_silent_followers(self, turns: _Turns, members: Members) -> None:
+    def _fail_silent_followers(self, turns: _StepAnswers, targets: Targets) -> None:
         """Answer for them. A host whose command always hangs is then excused like one whose command always fails."""
-        for each in turns.silent(members):
+        for each in turns.silent(targets):
             if each.kind is Kind.FOLLOWER:
                 check = self._checks.answers.get(each.id)
                 reason, was_failing = (_SILENT, check.was_failing) if check else (_SILENT_AT_CHECK, bool(each.problem))
                 turns.answers[each.id] = Answer(turns.zxids[each.id], Verdict.FAILED, reason, was_failing)
 
-    def _losses(self, members: Members) -> list[str]:
-        gone = [each for key, each in self._switches.asked.items() if key not in members]
+    def _losses(self, targets: Targets) -> list[str]:
+        gone = [each for key, each in self._switches.asked.items() if key not in targets]
         found = [f"{each.name} has left the group in its trial" for each in gone]
-        present = related(members, self._top)
+        present = related(targets, self._top)
         self._programs |= {each.id: each for each in present if each.kind is Kind.PROGRAM}  # Workers come and go.
         followers = [each for each in present if each.kind is Kind.FOLLOWER]
         if (count := reports.head_count([*followers, *self._programs.values()])) < self._count:
             found.append(f"only {count} of {self._count} hosts remain")
         return found
 
-    def _leave_out(self, turns: _Turns, silent: list[Report]) -> None:
+    def _leave_out(self, turns: _StepAnswers, silent: list[Report]) -> None:
         for each in turns.with_verdict(Verdict.FAILED):
             reason = turns.answers[each.id].reason
             self.left_out[each.id] = f"{each.name} is left out, as it was failing before: {reason}"
@@ -212,24 +212,24 @@ class Rounds:
         for each in silent:
             self.left_out[each.id] = f"{each.name} is left out: {_SILENT}"
 
-    def _next_round(self, members: Members) -> Ask | Commit:
+    def _next_round(self, targets: Targets) -> Ask | Commit:
         if self._step is None:
-            return self._ask(Step.CHECK, concerned(members, self._changed))
+            return self._ask(TrialStep.CHECK, concerned(targets, self._changed))
         everybody = [each for each in self._checks.with_verdict(Verdict.PASSED) if each.kind is Kind.FOLLOWER]
-        waiting = [each for each in everybody if each.id in members and each.id not in self._switches.asked]
+        waiting = [each for each in everybody if each.id in targets and each.id not in self._switches.asked]
         # The failure of a host that was failing before says little about the offer, so such hosts go last.
         well = [each for each in waiting if not self._checks.answers[each.id].was_failing]
         wave = next_wave(well or waiting, self._switches.with_verdict(Verdict.PASSED), everybody)
         if wave:
             self.waves.append(wave)
-        return self._ask(Step.SWITCH, wave)
+        return self._ask(TrialStep.SWITCH, wave)
 
-    def _ask(self, step: Step, members: list[Report]) -> Ask | Commit:
-        if not members:
+    def _ask(self, step: TrialStep, targets: list[Report]) -> Ask | Commit:
+        if not targets:
             return Commit()
         self._step = step
-        self._turns_of(step).asked |= {each.id: each for each in members}
-        return Ask(step, members)
+        self._turns_of(step).asked |= {each.id: each for each in targets}
+        return Ask(step, targets)
 
     # --- after the end ----------------------------------------------------------------------------
 
@@ -239,23 +239,23 @@ class Rounds:
         run = {each.path for each in self._switches.with_verdict(Verdict.PASSED)}
         return [path for path in self._changed if path not in parsed and run.isdisjoint((path, *ancestors(path)))]
 
-    def are_back(self, members: Members) -> bool:
+    def are_back(self, targets: Targets) -> bool:
         """Return whether each follower that was asked to switch has ended its turn, or has left."""
-        return not any(self._is_in_turn(members[key]) for key in self._switches.asked if key in members)
+        return not any(self._is_in_turn(targets[key]) for key in self._switches.asked if key in targets)
 
-    def stragglers(self, members: Members) -> list[str]:
+    def stragglers(self, targets: Targets) -> list[str]:
         """Describe each follower that was asked to switch, and is not known to be well on PATH again."""
         found = []
         for key, each in self._switches.asked.items():
-            if key not in members:
+            if key not in targets:
                 found.append(f"{each.name} has left, and may still run the trial's files")
-            elif self._is_in_turn(members[key]):
+            elif self._is_in_turn(targets[key]):
                 found.append(f"{each.name} has not gone back yet")
-            elif members[key].problem:
-                found.append(f"{each.name} has gone back, but fails: {members[key].problem}")
+            elif targets[key].problem:
+                found.append(f"{each.name} has gone back, but fails: {targets[key].problem}")
         return found
 
-    def _is_in_turn(self, member: Report) -> bool:
+    def _is_in_turn(self, target: Report) -> bool:
         """A later answer than ours belongs to the next push in the queue."""
-        last_zxid = self._switches.zxids.get(member.id) or self._checks.zxids[member.id]
-        return member.answer is not None and member.answer.turn_zxid <= last_zxid
+        last_zxid = self._switches.zxids.get(target.id) or self._checks.zxids[target.id]
+        return target.answer is not None and target.answer.turn_zxid <= last_zxid

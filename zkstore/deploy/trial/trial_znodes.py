@@ -9,7 +9,7 @@ from functools import partial
 from typing import Final
 
 from zkstore import errors
-from zkstore.client import host_tables, internals, new_acls
+from zkstore.client import internals, new_acls, report_reading
 from zkstore.client.client import Client
 from zkstore.client.recipes.protected import OneShotWatch, retry
 from zkstore.client.session_lease import SessionLease
@@ -17,11 +17,11 @@ from zkstore.client.transaction import Transaction
 from zkstore.deploy.formats import trial_listing, trials
 from zkstore.deploy.formats.pushed_versions import PushedVersion
 from zkstore.deploy.formats.reports import Report
-from zkstore.deploy.formats.trials import Change, Record, Step, Turn
-from zkstore.deploy.push import pushing
+from zkstore.deploy.formats.trials import Change, Record, TrialStep, TrialTurn
+from zkstore.deploy.push import push_sender
+from zkstore.deploy.push.push_sender import Prepared, Push
 from zkstore.deploy.push.push_txn import Pusher, Txn
 from zkstore.deploy.push.pushed_tree import PushedTree
-from zkstore.deploy.push.pushing import Prepared, Push
 from zkstore.model.acl import Acl, is_hidden
 from zkstore.model.stat import Stat
 from zkstore.model.text_paths import is_within
@@ -69,7 +69,7 @@ async def stop_trials(client: Client, push: Push) -> list[str]:
     if group is None or not chroot.contains(group.encode()):
         return []
     try:
-        async with host_tables.watch_group(client, chroot.to_user(group.encode())) as live:
+        async with report_reading.watch_group(client, chroot.to_user(group.encode())) as live:
             found = live.now
     except errors.NoAuthError:
         return []
@@ -127,7 +127,7 @@ class TrialZnodes:
 
         Raises one of `pushing.RACES`, and offers nothing, if the plan is out of date.
         """
-        changes = pushing.changes_of(push, prepared)
+        changes = push_sender.changes_of(push, prepared)
         folders = _folders_to_rewrite(changes, prepared.tree)
         offering = await self._offering(push, prepared, folders, pusher)
         rehearsal = prepared.txn
@@ -141,7 +141,7 @@ class TrialZnodes:
             await retry(offering.transaction.commit)
         except errors.NoAuthError as error:
             raise StoppedError(f"a trial needs the right to write {error.path}", AT_ONCE) from None
-        except pushing.RACES:
+        except push_sender.RACES:
             if (await self._own_stat(self.record_path)).version == 0:
                 raise
         zxid = (await self._own_stat(self.record_path)).mzxid
@@ -150,7 +150,7 @@ class TrialZnodes:
         )
 
     async def _offering(self, push: Push, prepared: Prepared, folders: set[str], pusher: Pusher) -> Txn:
-        changes = pushing.changes_of(push, prepared)
+        changes = push_sender.changes_of(push, prepared)
         pushed = PushedVersion(push.stamp.label, push.stamp.time_ms)
         record = Record(self._on_server(push.top), {self._on_server(p): kind for p, kind in changes.items()}, pushed)
         transaction = self._ops.transaction().set(self.record_path, record.encode(), version=0)
@@ -193,20 +193,20 @@ class TrialZnodes:
             if (stat and stat.mzxid) != mzxids[path]:
                 on_change(path)
 
-    async def give_turns(self, members: Sequence[Report], step: Step) -> int:
-        """Ask these members for a step, in one txn, and return its zxid."""
-        value = Turn(self._name, step).encode()
-        paths = [trials.turn_path(self._group, each.id) for each in members]
+    async def give_turns(self, targets: Sequence[Report], step: TrialStep) -> int:
+        """Ask these targets for a step, in one txn, and return its zxid."""
+        value = TrialTurn(self._name, step).encode()
+        paths = [trials.turn_path(self._group, each.id) for each in targets]
         transaction = self._ops.transaction()
         for path in paths:
-            if step is Step.CHECK:
+            if step is TrialStep.CHECK:
                 transaction.create(path, value, acl=self._acl, ephemeral=True)
             else:
                 transaction.set(path, value, version=0)
-        with suppress(*pushing.RACES):
+        with suppress(*push_sender.RACES):
             await retry(transaction.commit)
         stat = await retry(partial(self._ops.exists, paths[0]))
-        if stat is None or stat.ephemeral_owner != self._session_id or stat.version != (step is Step.SWITCH):
+        if stat is None or stat.ephemeral_owner != self._session_id or stat.version != (step is TrialStep.SWITCH):
             raise StoppedError("somebody else has written the turn of a host; push again")
         return stat.mzxid
 

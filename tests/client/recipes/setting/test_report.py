@@ -12,10 +12,10 @@ from tests.client.recipes.mirror_servers import address, apache, clients, kind, 
 from tests.client.recipes.mirror_steps import Dialler, run
 from tests.client.recipes.offering import give_turn, offer, push, reports
 from tests.waiting import DEADLINE_S, until
-from zkstore.client import READ_ACL, connect, host_tables
+from zkstore.client import READ_ACL, connect, report_reading
 from zkstore.deploy.formats import trials
 from zkstore.deploy.formats.reports import Verdict
-from zkstore.deploy.formats.trials import Change, Step
+from zkstore.deploy.formats.trials import Change, TrialStep
 from zkstore.errors import BadArgumentsError
 
 # ruff: noqa: F811
@@ -28,7 +28,7 @@ class Limits:
 
 async def shows(client, *wanted):
     """Wait until the hosts of /t have these states and versions, and return their lines."""
-    async with host_tables.watch(client, "/t", "/hosts") as tables:
+    async with report_reading.watch(client, "/t", "/hosts") as tables:
         while True:
             lines = (await anext(tables)).lines()
             if [(line.state.value, line.version) for line in lines] == list(wanted):
@@ -46,7 +46,7 @@ async def answers(writer, changes, count=1):
     await until(lambda: have(lambda report: report.session_id))
     await offer(writer, changes)
     for report in found:
-        await give_turn(writer, report.id, Step.CHECK)
+        await give_turn(writer, report.id, TrialStep.CHECK)
     await until(lambda: have(lambda report: report.answer))
     given = [report.answer for report in found]
     for name in await writer.children(trials.place_of("/hosts")):
@@ -215,7 +215,7 @@ def test_a_blocking_program_and_its_forked_worker_each_answer_but_count_once(sha
             command = [sys.executable, "-W", "ignore", "-c", WORKERS, str(writer._servers)]
             async with await anyio.open_process(command) as program:
                 assert [each.verdict for each in await answers(writer, {"/t/a": b"10"}, 2)] == [Verdict.FAILED] * 2
-                assert (await host_tables.read_table(writer, "/t", "/hosts")).head_count == 1
+                assert (await report_reading.read_table(writer, "/t", "/hosts")).head_count == 1
                 await program.stdin.aclose()
                 logged = b"".join([part async for part in program.stderr]).decode()
             refusal = "the offered value of /t/a is invalid: validate refuses 10; the setting refuses that push\n"
@@ -228,7 +228,7 @@ def test_a_setting_without_a_report_does_not_import_its_code(shared):
     program = (
         "import sys; from zkstore.client import connect_blocking\n"
         "with connect_blocking(sys.argv[1]) as client, client.setting('/none', int, default=0):\n"
-        "    print([name for name in sys.modules if name.endswith(('_report', '.member', '.pushed_versions'))])"
+        "    print([name for name in sys.modules if name.endswith(('_report', '.deploy_target', '.pushed_versions'))])"
     )
     command = [sys.executable, "-c", program, shared.address]
     assert subprocess.check_output(command, text=True, timeout=DEADLINE_S) == "[]\n"

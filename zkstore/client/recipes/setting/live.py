@@ -218,7 +218,7 @@ class LiveSetting[T](AsyncOnly):
             self._is_cached = self._is_provisional = True
             self._is_default = False
             if self._report is not None:
-                self._report.member.note_runs(cache.version)
+                self._report.target.note_runs(cache.version)
 
     async def _refuse_folder(self) -> None:
         """Raise InvalidSettingError if the values are in znodes below the setting's own."""
@@ -268,7 +268,7 @@ class LiveSetting[T](AsyncOnly):
             self._is_cached = parents._is_cached
             self._needs_value = self._is_default = False
             if self._report is not None and parents._report is not None:
-                self._report.member.note_runs(parents._report.member.report.runs)
+                self._report.target.note_runs(parents._report.target.report.runs)
 
     async def __aexit__(self, *_: object) -> None:
         await self._mirror.__aexit__()

@@ -10,7 +10,7 @@ from typing import Protocol
 import anyio
 from anyio.abc import TaskGroup
 
-from zkstore.client.recipes.member import AbstainError, Member, MemberClient, OwnTurn
+from zkstore.client.recipes.deploy_target import AbstainError, DeployTarget, OwnTurn, TargetClient
 from zkstore.client.recipes.mirror import Mirror
 from zkstore.client.recipes.mirror_copy import Znode
 from zkstore.client.recipes.setting.cache import SettingCache
@@ -36,12 +36,12 @@ class _Setting(Protocol):
 class SettingReport:
     """The report of one setting in one process."""
 
-    def __init__(self, client: MemberClient, path: str, group: str) -> None:
+    def __init__(self, client: TargetClient, path: str, group: str) -> None:
         if not isinstance(group, str):
             raise TypeError(f"report is the path of a group, such as '/hosts', not {group!r}")
         client._chroot.to_server(group)  # This raises if the path is invalid.
         self._path = path
-        self.member = Member(client, path, group, self._say, kind=Kind.PROGRAM)
+        self.target = DeployTarget(client, path, group, self._say, kind=Kind.PROGRAM)
 
     def _say(self, text: str) -> None:
         _log.warning("the setting of %s %s", self._path, text)
@@ -57,41 +57,41 @@ class SettingReport:
             pass  # The client has ended, and the setting itself tells of that.
 
     async def _report_states(self, setting: _Setting, mirror: Mirror, tasks: TaskGroup) -> None:
-        member, has_joined = self.member, False
+        target, has_joined = self.target, False
         named: Znode | EllipsisType | None = ...  # the adopted znode whose version was last looked up
         while not mirror._is_closed:
             if setting._adopted is not named:
                 named = setting._adopted
                 await self._name_version(setting)
             znode, session_id = mirror._znodes.get(self._path), mirror._lease.session_id if mirror._lease else 0
-            member.note_attempt(znode.stat.mzxid if znode else 0, _reason(setting.error, "stored"), session_id)
+            target.note_attempt(znode.stat.mzxid if znode else 0, _reason(setting.error, "stored"), session_id)
             if not has_joined:  # Only now, so that the first report of a new worker is complete.
                 has_joined = True
-                tasks.start_soon(member.run)
+                tasks.start_soon(target.run)
             if setting._adopted is named and not mirror._is_closed:
                 await mirror._moved.wait()
 
     async def _name_version(self, setting: _Setting) -> None:
         adopted = setting._adopted
-        found = await self.member.read_version({self._path: adopted}) if isinstance(adopted, Znode) else None
+        found = await self.target.read_version({self._path: adopted}) if isinstance(adopted, Znode) else None
         version = found if setting._adopted is adopted else None
-        self.member.note_runs(version)
+        self.target.note_runs(version)
         if version is not None and setting._cache is not None:
             setting._cache.store_version(version)
 
     async def _answer_turns(self, setting: _Setting) -> None:
-        member = self.member
+        target = self.target
         while True:
-            if turn := member.open_turn:
-                member.answer(turn, *await self._judge(setting, turn), was_failing=setting.error is not None)
+            if turn := target.open_turn:
+                target.answer(turn, *await self._judge(setting, turn), was_failing=setting.error is not None)
                 continue
-            if member.turn is None:
-                member.clear_answer()
-            await member.moved.wait()
+            if target.turn is None:
+                target.clear_answer()
+            await target.moved.wait()
 
     async def _judge(self, setting: _Setting, turn: OwnTurn) -> tuple[Verdict, str]:
         try:
-            offer = await self.member.read_offer(turn)
+            offer = await self.target.read_offer(turn)
         except AbstainError as error:
             return Verdict.ABSTAINS, str(error)
         match offer.changes.get(self._path):

@@ -4,8 +4,8 @@ import pytest
 
 from tests.deploy.formats.deploy_trees import file, folder, stat
 from zkstore.deploy.formats import listing
-from zkstore.deploy.formats.hosts import Group, Line, Patience, State, Subtree
 from zkstore.deploy.formats.pushed_versions import PushedVersion
+from zkstore.deploy.formats.report_table import Group, Line, Patience, ReportState, Subtree
 from zkstore.deploy.formats.reports import Answer, Kind, Report, Verdict
 
 SESSION = 7
@@ -33,38 +33,38 @@ def group(*reports, others=(), unreadable=0, hides_trials=False):
 @pytest.mark.parametrize(
     ("report", "state", "version", "sentences"),
     [
-        (FOLLOWER, State.CURRENT, "two", None),
-        (FOLLOWER._replace(zxid=99), State.CURRENT, "one", None),  # It has read a later state than the judge.
-        (FOLLOWER._replace(path="/"), State.CURRENT, "one", None),
-        (FOLLOWER._replace(zxid=19), State.UPDATING, "one", "late"),
-        (FOLLOWER._replace(session_id=6), State.UPDATING, "one", "late"),
-        (FOLLOWER._replace(answer=PASSED), State.UPDATING, "one", "late"),
-        (FOLLOWER._replace(problem="no"), State.FAILED, "one", "failed"),
-        (FOLLOWER._replace(problem="no", zxid=19), State.FAILED, "one", "late"),
-        (FOLLOWER._replace(path="/shop/typo"), State.FAILED, "one", "failed"),
-        (FOLLOWER._replace(path="/shop/secret/x"), State.UNKNOWN, "one", "unrelated"),
-        (FOLLOWER._replace(path="/shop/secret", problem="no"), State.FAILED, "one", "unrelated"),
-        (OLD, State.CURRENT, "two", None),
-        (OLD._replace(zxid=19), State.UPDATING, "", "late"),
-        (OLD._replace(zxid=100), State.UPDATING, "", "late"),  # from before a wipe
-        (PROGRAM, State.CURRENT, "two", None),
-        (PROGRAM._replace(path="/shop/a"), State.UPDATING, "one", "late"),
-        (PROGRAM._replace(path="/shop/default", zxid=0, runs=None), State.CURRENT, "", None),
-        (PROGRAM._replace(path="/shop/deleted"), State.UPDATING, "one", "late"),
-        (PROGRAM._replace(path="/shop/default", zxid=0, session_id=0), State.UPDATING, "one", "late"),
+        (FOLLOWER, ReportState.CURRENT, "two", None),
+        (FOLLOWER._replace(zxid=99), ReportState.CURRENT, "one", None),  # It has read a later state than the judge.
+        (FOLLOWER._replace(path="/"), ReportState.CURRENT, "one", None),
+        (FOLLOWER._replace(zxid=19), ReportState.UPDATING, "one", "late"),
+        (FOLLOWER._replace(session_id=6), ReportState.UPDATING, "one", "late"),
+        (FOLLOWER._replace(answer=PASSED), ReportState.UPDATING, "one", "late"),
+        (FOLLOWER._replace(problem="no"), ReportState.FAILED, "one", "failed"),
+        (FOLLOWER._replace(problem="no", zxid=19), ReportState.FAILED, "one", "late"),
+        (FOLLOWER._replace(path="/shop/typo"), ReportState.FAILED, "one", "failed"),
+        (FOLLOWER._replace(path="/shop/secret/x"), ReportState.UNKNOWN, "one", "unrelated"),
+        (FOLLOWER._replace(path="/shop/secret", problem="no"), ReportState.FAILED, "one", "unrelated"),
+        (OLD, ReportState.CURRENT, "two", None),
+        (OLD._replace(zxid=19), ReportState.UPDATING, "", "late"),
+        (OLD._replace(zxid=100), ReportState.UPDATING, "", "late"),  # from before a wipe
+        (PROGRAM, ReportState.CURRENT, "two", None),
+        (PROGRAM._replace(path="/shop/a"), ReportState.UPDATING, "one", "late"),
+        (PROGRAM._replace(path="/shop/default", zxid=0, runs=None), ReportState.CURRENT, "", None),
+        (PROGRAM._replace(path="/shop/deleted"), ReportState.UPDATING, "one", "late"),
+        (PROGRAM._replace(path="/shop/default", zxid=0, session_id=0), ReportState.UPDATING, "one", "late"),
     ],
 )
 def test_the_table_and_the_push_judge_a_report_alike(report, state, version, sentences):
     table = SHOP.judge(group(report))
     assert [(line.state, line.version) for line in table.lines()] == [(state, version)]
-    assert table.is_well == (state is not State.FAILED)
+    assert table.is_well == (state is not ReportState.FAILED)
     arrival = table.arrival()
     kinds = [kind for kind in ("failed", "late", "unrelated") if getattr(arrival, kind)]
     assert (arrival.applied, kinds) == ((0, [sentences]) if sentences else (1, []))
 
 
 @pytest.mark.parametrize("report", [FOLLOWER._replace(path="/shopping", problem="no"), PROGRAM._replace(path="/")])
-def test_a_member_of_another_path_counts_neither_way(report):
+def test_a_target_of_another_path_counts_neither_way(report):
     table = SHOP.judge(group(report))
     assert (table.rows, table.head_count, table.is_well) == ([], 0, True)
     assert "which is not part of this push" in table.arrival().unrelated[0]
@@ -77,7 +77,7 @@ def test_a_change_counts_below_a_subfolder_that_has_lost_its_listing(stray):
         "/shop/sub": file(15, stray, children=1),
         "/shop/sub/a": file(20),
     }
-    for zxid, state in ((19, State.UPDATING), (20, State.CURRENT)):
+    for zxid, state in ((19, ReportState.UPDATING), (20, ReportState.CURRENT)):
         (line,) = Subtree("/shop", tree).judge(group(FOLLOWER._replace(zxid=zxid))).lines()
         assert line.state is state
 
@@ -85,8 +85,8 @@ def test_a_change_counts_below_a_subfolder_that_has_lost_its_listing(stray):
 def test_equal_rows_fold_and_the_worst_come_first():
     table = SHOP.judge(group(PROGRAM, PROGRAM, FOLLOWER._replace(host="web2", problem="no")))
     assert table.lines() == [
-        Line("web2:/live", "/shop", State.FAILED, "one", "no"),
-        Line("web1", "/shop/b", State.CURRENT, "two", "", members=2),
+        Line("web2:/live", "/shop", ReportState.FAILED, "one", "no"),
+        Line("web1", "/shop/b", ReportState.CURRENT, "two", "", targets=2),
     ]
     assert (table.head_count, table.arrival().applied) == (2, 1)
 
@@ -112,16 +112,16 @@ def states(timeline, **options):
     return found
 
 
-def test_a_member_is_behind_once_it_has_lacked_one_change_for_two_seconds():
+def test_a_target_is_behind_once_it_has_lacked_one_change_for_two_seconds():
     timeline = [(0, 5, 4), (1.9, 6, 4), (2, 7, 4), (9, 7, 7), (10, 8, 7)]
     assert states(timeline) == ["updating", "updating", "behind", "current", "updating"]
 
 
-def test_a_member_that_keeps_up_with_a_busy_writer_is_never_behind():
+def test_a_target_that_keeps_up_with_a_busy_writer_is_never_behind():
     assert set(states([(second, second + 5, second + 4) for second in range(9)])) == {"updating"}
 
 
-def test_a_member_with_a_turn_is_never_behind():
+def test_a_target_with_a_turn_is_never_behind():
     turn = {"/hosts/trials": file(5), "/hosts/trials/turn-a1": file(5, owner=9)}
     assert set(states([(0, 5, 4), (60, 5, 4)], others=turn)) == {"in a trial"}
 
@@ -133,4 +133,4 @@ def test_a_later_state_of_a_group_decodes_only_its_new_reports_and_keeps_no_old_
     later = plain.after(earlier)
     assert later.reports()["/hosts/m0"] is earlier.reports()["/hosts/m0"]
     assert OLD.encode() not in later.decoded
-    assert (SHOP.judge(later), later.members()) == (SHOP.judge(plain), plain.members())
+    assert (SHOP.judge(later), later.targets()) == (SHOP.judge(plain), plain.targets())

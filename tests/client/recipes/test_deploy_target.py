@@ -1,4 +1,4 @@
-"""A member of a group on real servers: its report, its turn, and the offers that it accepts."""
+"""A target of a group on real servers: its report, its turn, and the offers that it accepts."""
 
 from contextlib import asynccontextmanager
 
@@ -10,11 +10,11 @@ from tests.client.recipes.mirror_steps import run
 from tests.client.recipes.offering import give_turn, offer, push, reports
 from tests.waiting import until
 from zkstore.client import READ_ACL, Acl, connect, digest_acl
-from zkstore.client.recipes.member import AbstainError, Member
+from zkstore.client.recipes.deploy_target import AbstainError, DeployTarget
 from zkstore.client.recipes.readings import Readings
 from zkstore.deploy.formats import trials
 from zkstore.deploy.formats.reports import Kind, Verdict
-from zkstore.deploy.formats.trials import Change, Step
+from zkstore.deploy.formats.trials import Change, TrialStep
 from zkstore.errors import NoAuthError
 from zkstore.model.acl import READ
 
@@ -23,31 +23,33 @@ from zkstore.model.acl import READ
 
 @asynccontextmanager
 async def running(client, path="/t", said=None):
-    member = Member(client, path, "/hosts", ([] if said is None else said).append, kind=Kind.FOLLOWER, folder="/live")
+    target = DeployTarget(
+        client, path, "/hosts", ([] if said is None else said).append, kind=Kind.FOLLOWER, folder="/live"
+    )
     async with anyio.create_task_group() as tasks:
-        tasks.start_soon(member.run)
-        yield member
+        tasks.start_soon(target.run)
+        yield target
         tasks.cancel_scope.cancel()
 
 
-async def turn_of(member, writer, step=Step.CHECK):
-    zxid = await give_turn(writer, member.report.id, step)
-    await until(lambda: member.open_turn and member.open_turn.zxid == zxid)
-    return member.open_turn
+async def turn_of(target, writer, step=TrialStep.CHECK):
+    zxid = await give_turn(writer, target.report.id, step)
+    await until(lambda: target.open_turn and target.open_turn.zxid == zxid)
+    return target.open_turn
 
 
 @pytest.mark.parametrize("backend", ["asyncio", "trio"])
-def test_a_member_reads_its_part_of_an_offer_and_answers_each_step(address, backend):
+def test_a_target_reads_its_part_of_an_offer_and_answers_each_step(address, backend):
     async def main():
-        async with clients(address) as (writer, reader, _), running(reader) as member:
+        async with clients(address) as (writer, reader, _), running(reader) as target:
             await push(writer, "/t", {"a": b"1", "old": b"1"})
             await push(writer, "/u", {"a": b"1"})
             changes = {"/t/a": b"2", "/t/old": Change.GONE, "/t/new": Change.FOLDER, "/t/new/b": b"", "/u/a": b"2"}
             await offer(writer, changes, label="two")
-            for step in Step:
-                turn = await turn_of(member, writer, step)
+            for step in TrialStep:
+                turn = await turn_of(target, writer, step)
                 assert turn.value.step is step
-                offered = await member.read_offer(turn)
+                offered = await target.read_offer(turn)
                 assert (offered.pushed.label, offered.values) == ("two", {"/t/a": b"2", "/t/new/b": b""})
                 assert offered.changes == {
                     "/t/a": Change.FILE,
@@ -56,12 +58,12 @@ def test_a_member_reads_its_part_of_an_offer_and_answers_each_step(address, back
                     "/t/new/b": Change.FILE,
                 }
                 lease = await reader.session_lease()
-                member.answer(turn, Verdict.PASSED)
-                assert member.open_turn is None
-                assert await member.is_stored_in(lease)
+                target.answer(turn, Verdict.PASSED)
+                assert target.open_turn is None
+                assert await target.is_stored_in(lease)
                 assert [each.answer.turn_zxid for each in await reports(writer)] == [turn.zxid]
-            await writer.delete(trials.turn_path("/hosts", member.report.id))
-            await until(lambda: member.turn is None)
+            await writer.delete(trials.turn_path("/hosts", target.report.id))
+            await until(lambda: target.turn is None)
 
     run(main, backend)
 
@@ -80,16 +82,16 @@ def test_a_member_reads_its_part_of_an_offer_and_answers_each_step(address, back
         ("later turn", "needs a newer zkstore"),
     ],
 )
-def test_a_member_abstains_from_an_offer_that_it_cannot_verify(shared, flaw, reason):
+def test_a_target_abstains_from_an_offer_that_it_cannot_verify(shared, flaw, reason):
     async def main():
-        async with clients(shared.address) as (writer, reader, _), running(reader) as member:
+        async with clients(shared.address) as (writer, reader, _), running(reader) as target:
             await push(writer, "/t", {})
             await push(writer, "/t/sub", {"a": b"1"})
             folders = {"no proof": [], "proof too high": ["/t"]}.get(flaw)
             trial = await offer(writer, {"/t/sub/a": b"2"}, folders=folders)
             record = trials.record_path("/hosts", trial)
             value = trials.offer_path("/hosts", trial, f"{writer._chroot.prefix}/t/sub/a")
-            await give_turn(reader if flaw == "other session" else writer, member.report.id, Step.CHECK, trial)
+            await give_turn(reader if flaw == "other session" else writer, target.report.id, TrialStep.CHECK, trial)
             match flaw:
                 case "later value":
                     await writer.set(value, b"3")
@@ -102,10 +104,10 @@ def test_a_member_abstains_from_an_offer_that_it_cannot_verify(shared, flaw, rea
                 case "ended":
                     await writer.delete(record)
                 case "later turn":
-                    await writer.set(trials.turn_path("/hosts", member.report.id), b'{"version": 2}')
-            await until(lambda: member.turn and (member.turn.value is None) == (flaw == "later turn"))
+                    await writer.set(trials.turn_path("/hosts", target.report.id), b'{"version": 2}')
+            await until(lambda: target.turn and (target.turn.value is None) == (flaw == "later turn"))
             with pytest.raises(AbstainError, match=reason):
-                await member.read_offer(member.turn)
+                await target.read_offer(target.turn)
 
     run(main, "trio")
 
@@ -113,7 +115,7 @@ def test_a_member_abstains_from_an_offer_that_it_cannot_verify(shared, flaw, rea
 @pytest.mark.parametrize("old", ["file", "pushed folder", "empty folder", "subtree"])
 def test_only_a_plain_file_may_become_a_folder_by_the_proof_of_its_parent(shared, old):
     async def main():
-        async with clients(shared.address) as (writer, reader, _), running(reader) as member:
+        async with clients(shared.address) as (writer, reader, _), running(reader) as target:
             await push(writer, "/t", {})
             if old.endswith("folder"):
                 await push(writer, "/t/sub", {"b": b"1"} if old == "pushed folder" else {})
@@ -122,13 +124,13 @@ def test_only_a_plain_file_may_become_a_folder_by_the_proof_of_its_parent(shared
             if old == "subtree":
                 await writer.create("/t/sub/b", b"1")
             await offer(writer, {"/t/sub": Change.FOLDER, "/t/sub/a": b"2"}, folders=["/t"])
-            await give_turn(writer, member.report.id, Step.CHECK)
-            await until(lambda: member.turn)
+            await give_turn(writer, target.report.id, TrialStep.CHECK)
+            await until(lambda: target.turn)
             if old == "file":
-                assert (await member.read_offer(member.turn)).values == {"/t/sub/a": b"2"}
+                assert (await target.read_offer(target.turn)).values == {"/t/sub/a": b"2"}
             else:
                 with pytest.raises(AbstainError, match="not from the txn that last wrote its folder"):
-                    await member.read_offer(member.turn)
+                    await target.read_offer(target.turn)
 
     run(main, "trio")
 
@@ -136,22 +138,22 @@ def test_only_a_plain_file_may_become_a_folder_by_the_proof_of_its_parent(shared
 @pytest.mark.parametrize("kind", ["stream", "persistent", "one-shot"], indirect=True)
 def test_a_new_session_repeats_the_reading_and_never_stores_an_answer_that_was_taken_back(address, shared):
     async def main():
-        async with clients(address) as (writer, reader, dialler), running(reader) as member:
+        async with clients(address) as (writer, reader, dialler), running(reader) as target:
             await push(writer, "/t", {"a": b"1"})
             await offer(writer, {"/t/a": b"2"})
-            turn = await turn_of(member, writer)
+            turn = await turn_of(target, writer)
             async with reader.mirror("/t") as mirror, writer.mirror("/hosts") as group:
                 await mirror.sync()
                 readings, lease = Readings(mirror), await reader.session_lease()
                 first = await anext(readings)
-                assert await member.is_stored_in(lease)
+                assert await target.is_stored_in(lease)
                 changes = group.changes()
                 await dialler.cut()
                 shared.expire(lease.session_id)
-                member.answer(turn, Verdict.PASSED)
+                target.answer(turn, Verdict.PASSED)
                 dialler.mend()
-                assert not await member.is_stored_in(lease)
-                member.answer(turn, Verdict.FAILED, "it has lost its session")
+                assert not await target.is_stored_in(lease)
+                target.answer(turn, Verdict.FAILED, "it has lost its session")
                 second = await anext(readings)
                 assert second.snapshot.znodes == first.snapshot.znodes
                 assert first.session_id == lease.session_id != second.session_id == reader.session_id
@@ -168,8 +170,8 @@ def test_a_refused_report_is_not_waited_for(shared):
         async with clients(shared.address) as (writer, reader, _):
             await writer.create("/hosts", acl=READ_ACL)
             said = []
-            async with running(reader, said=said) as member:
-                assert not await member.is_stored_in(await reader.session_lease())
+            async with running(reader, said=said) as target:
+                assert not await target.is_stored_in(await reader.session_lease())
                 assert "cannot report in /hosts" in said[0]
 
     run(main, "trio")
@@ -230,8 +232,8 @@ def test_a_new_group_shows_its_digests_only_to_a_writer_who_sees_those_of_the_pa
             await host.add_auth("digest", b"web:pw")
             await writer.add_auth("digest", b"deploy:pw")
             await host.create("/t", acl=digest_acl("web", "pw") + digest_acl("deploy", "pw", rights))
-            async with running(host) as member:
-                assert await member.is_stored_in(await host.session_lease())
+            async with running(host) as target:
+                assert await target.is_stored_in(await host.session_lease())
                 acl, _ = await writer.get_acl("/hosts")
                 assert (set(digest_acl("web", "pw")) < set(acl)) is ("a" in rights)
 
@@ -240,23 +242,23 @@ def test_a_new_group_shows_its_digests_only_to_a_writer_who_sees_those_of_the_pa
 
 def test_a_file_has_the_version_of_its_folder_only_while_it_is_unchanged(shared):
     async def main():
-        async with clients(shared.address) as (writer, reader, _), running(reader, "/t/a") as member:
+        async with clients(shared.address) as (writer, reader, _), running(reader, "/t/a") as target:
             await push(writer, "/t", {"a": b"1"}, "one")
             state = {"/t/a": await writer.get("/t/a")}
-            assert (await member.read_version(state)).label == "one"
+            assert (await target.read_version(state)).label == "one"
             await push(writer, "/t", {"a": b"2"}, "two")
-            assert await member.read_version(state) is None
+            assert await target.read_version(state) is None
 
     run(main, "trio")
 
 
-def test_the_reports_and_turns_of_others_cost_a_member_no_request(shared, monkeypatch):
+def test_the_reports_and_turns_of_others_cost_a_target_no_request(shared, monkeypatch):
     async def main():
-        async with clients(shared.address) as (writer, reader, _), running(reader) as member:
+        async with clients(shared.address) as (writer, reader, _), running(reader) as target:
             await push(writer, "/t", {"a": b"1"})
             await offer(writer, {"/t/a": b"2"})
-            await turn_of(member, writer)
-            assert await member.is_stored_in(await reader.session_lease())
+            await turn_of(target, writer)
+            assert await target.is_stored_in(await reader.session_lease())
             sent, request = [], reader._session.request
 
             def counted(opcode, *rest, **options):
@@ -265,9 +267,9 @@ def test_the_reports_and_turns_of_others_cost_a_member_no_request(shared, monkey
 
             monkeypatch.setattr(reader._session, "request", counted)
             for number in range(50):
-                await writer.create("/hosts/member_", member.report.encode(), ephemeral=True, sequential=True)
-                await give_turn(writer, f"other{number}", Step.CHECK)
-            await turn_of(member, writer, Step.SWITCH)
+                await writer.create("/hosts/member_", target.report.encode(), ephemeral=True, sequential=True)
+                await give_turn(writer, f"other{number}", TrialStep.CHECK)
+            await turn_of(target, writer, TrialStep.SWITCH)
             await reader.sync()
             assert 1 <= len(sent) <= 4
 

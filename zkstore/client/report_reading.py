@@ -1,4 +1,4 @@
-"""Reads a subtree and a group, and has `deploy.formats.hosts` judge them. This needs only the right to read.
+"""Reads a subtree and a group, and has `deploy.formats.report_table` judge them. This needs only the right to read.
 
 The arguments are the client's paths. The tables have the servers' paths, which include any chroot.
 """
@@ -14,9 +14,9 @@ from zkstore.client.recipes.mirror import Mirror
 from zkstore.client.recipes.mirror_copy import Znode
 from zkstore.client.recipes.mirror_sources import Notifier
 from zkstore.client.recipes.protected import children_or_empty
-from zkstore.deploy.formats import hosts, trials
-from zkstore.deploy.formats.hosts import Arrival, Group, Patience, Progress, Subtree, Table
+from zkstore.deploy.formats import report_table, trials
 from zkstore.deploy.formats.pushed_versions import Listings, Znodes
+from zkstore.deploy.formats.report_table import Arrival, Group, Patience, Progress, Subtree, Table
 from zkstore.deploy.formats.reports import Report
 from zkstore.errors import ClientError, NoAuthError, NoNodeError
 from zkstore.model.text_paths import ancestors, parent_of
@@ -45,7 +45,7 @@ async def read_table(client: Client, path: str, group: str) -> Table:
     """Judge the hosts of `path` once. While one is late, this takes up to `hosts.GRACE_S`. Raises as `watch` does."""
     async with watch(client, path, group) as tables:
         table = await anext(tables)
-        with anyio.move_on_after(hosts.GRACE_S):
+        with anyio.move_on_after(report_table.GRACE_S):
             while any(row.progress is Progress.LATE and not row.is_in_trial for row in table.rows):
                 table = await anext(tables)
             return table
@@ -60,12 +60,12 @@ async def watch(client: Client, path: str, group: str) -> AsyncIterator[LiveTabl
         async for table in tables:
             show(table.lines())
     """
-    async with client.mirror(path) as tree, _mirror_of_group(client, group) as members:
+    async with client.mirror(path) as tree, _mirror_of_group(client, group) as targets:
         # One notifier for both, so that a single task can wait for either without a task group.
-        tree._moved = members._moved = Notifier()
+        tree._moved = targets._moved = Notifier()
         await tree.sync()
-        await members.sync()
-        yield LiveTables(client, tree, members)
+        await targets.sync()
+        yield LiveTables(client, tree, targets)
 
 
 class LiveTables:
@@ -74,10 +74,10 @@ class LiveTables:
     A slow reader skips tables. Cancelling a wait for the next one loses nothing.
     """
 
-    def __init__(self, client: Client, tree: Mirror, members: Mirror) -> None:
+    def __init__(self, client: Client, tree: Mirror, targets: Mirror) -> None:
         self._client = client
         self._tree = tree
-        self._members = members
+        self._targets = targets
         self._patience = Patience()
         self._judged: tuple[dict[str, Znode], dict[str, Znode]] = ({}, {})
         self._subtree: Subtree | None = None
@@ -90,24 +90,24 @@ class LiveTables:
     async def __anext__(self) -> Table:
         while (table := await self.judge()) == self._last:
             with anyio.CancelScope(deadline=self._patience.next_due_s or math.inf):
-                while self._judged == (self._tree._znodes, self._members._znodes):
+                while self._judged == (self._tree._znodes, self._targets._znodes):
                     self._tree._check_open()
-                    self._members._check_open()
+                    self._targets._check_open()
                     await self._tree._moved.wait()
         self._last = table
         return table
 
     async def judge(self) -> Table:
         """Return the present table."""
-        tree, members = self._tree.snapshot(), self._members.snapshot()
+        tree, targets = self._tree.snapshot(), self._targets.snapshot()
         subtree = self._subtree
         if subtree is None or tree != self._judged[0]:
             path = self._tree.path
             above = await _read_if_possible(self._client, parent_of(path))
             subtree = subtree_of(self._client, path, above | tree, await self._client.retry(self._tree.unreadable))
-        self._group = (await _group_of(self._client, self._members.path, members)).after(self._group)
+        self._group = (await _group_of(self._client, self._targets.path, targets)).after(self._group)
         table = subtree.judge(self._group)
-        self._subtree, self._judged = subtree, (tree, members)
+        self._subtree, self._judged = subtree, (tree, targets)
         return self._patience.apply(table, anyio.current_time())
 
 
@@ -118,7 +118,7 @@ def subtree_of(client: Client, top: str, znodes: Znodes, skipped: list[str]) -> 
 
 
 async def wait_for_arrival(client: Client, subtree: Subtree, group: str, count: int, timeout_s: float) -> Arrival:
-    """Wait until it is final whether at least `count` members have applied `subtree`, or the time is over."""
+    """Wait until it is final whether at least `count` targets have applied `subtree`, or the time is over."""
     arrival = Arrival(late=[f"{group} could not be read in time"])
     with anyio.move_on_after(timeout_s):
         async with watch_group(client, group) as live:
@@ -148,13 +148,13 @@ async def watch_group(client: Client, group: str) -> AsyncIterator[LiveGroup]:
 
 
 class LiveGroup:
-    """A group with its trials. `now` and its `members` change only in `sync` and `wait`, which may be cancelled."""
+    """A group with its trials. `now` and its `targets` change only in `sync` and `wait`, which may be cancelled."""
 
     def __init__(self, client: Client, mirror: Mirror) -> None:
         self._client = client
         self._mirror = mirror
         self.now = Group(_on_server(client, mirror.path), {})
-        self.members: dict[str, Report] = {}
+        self.targets: dict[str, Report] = {}
         self._seen: dict[str, Znode] = {}
         self._is_woken = False
 
@@ -179,7 +179,7 @@ class LiveGroup:
     async def _look(self) -> None:
         znodes = self._mirror.snapshot()
         self.now = (await _group_of(self._client, self._mirror.path, znodes)).after(self.now)
-        self._seen, self.members = znodes, self.now.members()
+        self._seen, self.targets = znodes, self.now.targets()
 
 
 def _mirror_of_group(client: Client, path: str) -> Mirror:

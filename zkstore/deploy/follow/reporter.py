@@ -9,25 +9,27 @@ lazy import json
 from anyio.to_thread import run_sync as in_thread
 
 from zkstore.client.recipes.readings import Reading
-from zkstore.deploy.follow.applying import Applier
 from zkstore.deploy.follow.contents import FollowError
+from zkstore.deploy.follow.version_applier import Applier
 from zkstore.deploy.follow.versions import Versions
 from zkstore.errors import StorageError
-lazy from zkstore.client.recipes.member import Member
+lazy from zkstore.client.recipes.deploy_target import DeployTarget
 lazy from zkstore.deploy.formats.json_values import fields_of
 lazy from zkstore.deploy.formats.pushed_versions import PushedVersion
 lazy from zkstore.deploy.formats.reports import newest_zxid
 
 
 class Reporter:
-    """Logs results. With a `member` it also reports them, and keeps on disk which version the host runs.
+    """Logs results. With a `target` it also reports them, and keeps on disk which version the host runs.
 
     Attributes:
         pushed: the version of the live files, if it is known. The host runs it once the command has succeeded.
     """
 
-    def __init__(self, member: Member | None, versions: Versions, applier: Applier, say: Callable[[str], None]) -> None:
-        self._member = member
+    def __init__(
+        self, target: DeployTarget | None, versions: Versions, applier: Applier, say: Callable[[str], None]
+    ) -> None:
+        self._target = target
         self._versions = versions
         self._applier = applier
         self._say = say
@@ -40,17 +42,17 @@ class Reporter:
     def note_attempt(self, reading: Reading, problem: str) -> None:
         """Log and report the result of an attempt to apply a state of PATH."""
         self._log(problem)
-        if self._member is not None:
+        if self._target is not None:
             snapshot = reading.snapshot
             # A refused state may lack the very znodes that have the newest zxid.
             zxid = snapshot.zxid if problem else newest_zxid(stat for _, stat in snapshot.znodes.values())
-            self._member.note_attempt(zxid, problem, reading.session_id)
+            self._target.note_attempt(zxid, problem, reading.session_id)
 
     def note_problem(self, problem: str) -> None:
         """Log and report a result that belongs to no state of PATH."""
         self._log(problem)
-        if self._member is not None:
-            self._member.note_attempt(self._member.report.zxid, problem, self._member.report.session_id)
+        if self._target is not None:
+            self._target.note_attempt(self._target.report.zxid, problem, self._target.report.session_id)
 
     def _log(self, problem: str) -> None:
         if problem != self._problem:
@@ -62,26 +64,26 @@ class Reporter:
 
     async def version_of(self, reading: Reading) -> PushedVersion | None:
         """Return the version of a state. That may need requests, so a repeated attempt reuses the result."""
-        if self._member is None:
+        if self._target is None:
             return None
         if self._last_read is None or self._last_read[0] is not reading:
-            self._last_read = reading, await self._member.read_version(reading.snapshot.znodes)
+            self._last_read = reading, await self._target.read_version(reading.snapshot.znodes)
         return self._last_read[1]
 
     async def adopt(self) -> None:
         """Report the version that an earlier follower has run. If this one refuses PATH, nothing else tells."""
-        if self._member is not None:
+        if self._target is not None:
             with suppress(FollowError, OSError):
                 fields = fields_of(await in_thread(self._versions.read_runs))
-                self._member.note_runs(runs := PushedVersion.from_json(fields.get("runs")))
+                self._target.note_runs(runs := PushedVersion.from_json(fields.get("runs")))
                 if fields.get("digest") == self._versions.current_digest():
                     self.pushed = runs
 
     async def note_runs(self) -> None:
         """Report the version of the live files, if their command has succeeded."""
-        if self._member is None or not self._applier.is_running_the_files:
+        if self._target is None or not self._applier.is_running_the_files:
             return
-        self._member.note_runs(self.pushed)
+        self._target.note_runs(self.pushed)
         if not self._applier.has_way_back:  # After a restart, the host would run the files from before its turn.
             with suppress(FollowError, OSError, StorageError):  # The next switch tells of a full or broken disk.
                 fields = {"digest": self._versions.current_digest(), "runs": self.pushed and self.pushed.to_json()}

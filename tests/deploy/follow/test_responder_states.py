@@ -1,6 +1,6 @@
 """The table of a follower's states: it has no gap, and no way through it breaks a rule of the trial."""
 
-from zkstore.deploy.follow.follower_states import TABLE, Action, Event, State
+from zkstore.deploy.follow.responder_states import TABLE, Action, Event, State
 
 RESULTS = {
     Action.CHECK_OFFER: {Event.PASSED, Event.NOT_PASSED},

@@ -14,8 +14,8 @@ from tests.client.recipes.mirror_steps import run
 from tests.deploy.follow.followers import follower, quick_retries  # noqa: F401
 from tests.waiting import until
 from zkstore.client import OPEN_ACL, READ_ACL, Acl, Client, connect, digest_acl
-from zkstore.client.recipes.member import Member
-from zkstore.deploy.follow import following, settling, tracking
+from zkstore.client.recipes.deploy_target import DeployTarget
+from zkstore.deploy.follow import folder_follower, settling, znode_tracker
 from zkstore.deploy.follow import versions as versions_
 from zkstore.deploy.follow.programs import KilledError
 from zkstore.deploy.follow.versions import Versions
@@ -140,7 +140,7 @@ def test_a_pushed_file_stays_a_file_under_a_lock_that_the_follower_may_not_read(
 def test_a_copy_that_vanishes_is_written_again_and_gets_its_command(
     shared: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_folder: bool, lost: str, is_refused: bool
 ) -> None:
-    monkeypatch.setattr(tracking, "HEAL_INTERVAL_S", 0.02)
+    monkeypatch.setattr(znode_tracker, "HEAL_INTERVAL_S", 0.02)
     host, log = tmp_path / "host", tmp_path / "log"
     if is_folder:
         (host / "live").mkdir(parents=True)
@@ -164,8 +164,8 @@ def test_a_copy_that_vanishes_is_written_again_and_gets_its_command(
 def test_a_copy_is_written_again_before_any_server_has_answered(
     zk_server: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(tracking, "HEAL_INTERVAL_S", 0.02)
-    monkeypatch.setattr(following, "_PATIENCE_S", 0.02)
+    monkeypatch.setattr(znode_tracker, "HEAL_INTERVAL_S", 0.02)
+    monkeypatch.setattr(folder_follower, "_PATIENCE_S", 0.02)
     with Versions(tmp_path / "live", 0o600) as versions:
         versions.switch_to(versions.add({b"a": b"1"}))
     zk_server.stop()
@@ -351,7 +351,7 @@ def test_a_full_disk_keeps_the_copy_until_there_is_room(
 def test_a_deleted_hidden_folder_is_made_again_unless_another_follower_has_taken_it(
     shared: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(tracking, "HEAL_INTERVAL_S", 1000)
+    monkeypatch.setattr(znode_tracker, "HEAL_INTERVAL_S", 1000)
 
     async def main() -> None:
         async with clients(shared.address) as (writer, reader, _):
@@ -390,7 +390,7 @@ def test_a_closed_path_and_a_closed_group_are_tried_until_they_open(shared: Serv
 def test_a_follower_waits_for_its_server_and_outlives_its_session(
     zk_server: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(following, "_PATIENCE_S", 0.02)
+    monkeypatch.setattr(folder_follower, "_PATIENCE_S", 0.02)
 
     async def main() -> None:
         async with connect(zk_server.address) as writer:
@@ -419,7 +419,7 @@ def test_a_version_that_no_server_has_told_in_time_is_read_again_in_the_next_ses
     async def read_version(*_: object) -> PushedVersion | None:
         return versions.pop(0)
 
-    monkeypatch.setattr(Member, "read_version", read_version)
+    monkeypatch.setattr(DeployTarget, "read_version", read_version)
 
     async def main() -> None:
         async with connect(zk_server.address) as writer, connect(zk_server.address, renew_session=True) as reader:

@@ -1,6 +1,6 @@
-"""A member's side of a deploy: it keeps a report in its group, hears of its turn, and reads what a push offers.
+"""A target's side of a deploy: it keeps a report in its group, hears of its turn, and reads what a push offers.
 
-`deploy.formats.trials` describes a trial's znodes. A member watches only its own turn and its own report, so its
+`deploy.formats.trials` describes a trial's znodes. A target watches only its own turn and its own report, so its
 requests do not grow with the group. What it does in its turn is its owner's business: a follower's, or a setting's.
 
 Paths in this module's arguments and results are the client's, without its chroot.
@@ -26,7 +26,7 @@ from zkstore.client.transaction import in_batches
 from zkstore.deploy.formats import listing, trial_listing, trials
 from zkstore.deploy.formats.pushed_versions import Listings, PushedVersion, Znodes
 from zkstore.deploy.formats.reports import Answer, Kind, Report, Verdict
-from zkstore.deploy.formats.trials import Change, Record, Turn
+from zkstore.deploy.formats.trials import Change, Record, TrialTurn
 from zkstore.errors import ClientError, NoAuthError, NoNodeError, RequestError
 from zkstore.model.stat import Stat
 from zkstore.model.text_paths import ancestors, is_within, parent_of
@@ -37,8 +37,8 @@ _READS_IN_FLIGHT_MAX: Final = 100
 _VERSION_WAIT_S: Final = 1.0
 
 
-class MemberClient(RecipeClient, Protocol):
-    """The part of `Client` that a member needs."""
+class TargetClient(RecipeClient, Protocol):
+    """The part of `Client` that a target needs."""
 
     @property
     def _chroot(self) -> Chroot: ...
@@ -47,7 +47,7 @@ class MemberClient(RecipeClient, Protocol):
 
 
 class OwnTurn(NamedTuple):
-    """A member's turn.
+    """A target's turn.
 
     Attributes:
         zxid: its mzxid, which is new for each step.
@@ -57,11 +57,11 @@ class OwnTurn(NamedTuple):
 
     zxid: int
     owner: int
-    value: Turn | None
+    value: TrialTurn | None
 
 
 class Offer(NamedTuple):
-    """What a push would change at and below a member's path.
+    """What a push would change at and below a target's path.
 
     Attributes:
         owner: as in `OwnTurn`.
@@ -77,15 +77,15 @@ class Offer(NamedTuple):
 
 
 class AbstainError(ClientError):
-    """A member cannot read an offer, or cannot tell that a pusher has made it. The text is fit for its answer."""
+    """A target cannot read an offer, or cannot tell that a pusher has made it. The text is fit for its answer."""
 
 
 class ClosedOfferError(AbstainError):
-    """A pusher has made the offer, but the member may not read one of its files, now or after the push."""
+    """A pusher has made the offer, but the target may not read one of its files, now or after the push."""
 
 
-class Member:
-    """One member of `group`, which follows `path`. `say` gets a line whenever the servers refuse it in a new way.
+class DeployTarget:
+    """One target of `group`, which follows `path`. `say` gets a line whenever the servers refuse it in a new way.
 
     Run `run` in a task of its own, and call the other methods from the same loop. Only the async ones wait for a
     server, so reporting never delays the files. The owner's loop is:
@@ -96,12 +96,12 @@ class Member:
 
     Attributes:
         report: the newest report, which the servers may not have yet.
-        turn: the member's turn, or None. It stays as it is while no server answers.
+        turn: the target's turn, or None. It stays as it is while no server answers.
         moved: notified when `turn` changes, and when the servers store or refuse a report.
     """
 
     def __init__(
-        self, client: MemberClient, path: str, group: str, say: Callable[[str], None], *, kind: Kind, folder: str = ""
+        self, client: TargetClient, path: str, group: str, say: Callable[[str], None], *, kind: Kind, folder: str = ""
     ) -> None:
         self._client = client
         self._chroot = client._chroot
@@ -137,7 +137,7 @@ class Member:
         self._set(self.report._replace(answer=Answer(turn.zxid, verdict, reason[:_TEXT_CHARACTERS_MAX], was_failing)))
 
     def clear_answer(self) -> None:
-        """Report that the member follows its path again. A push waits for that, after its commit or its stop."""
+        """Report that the target follows its path again. A push waits for that, after its commit or its stop."""
         self._set(self.report._replace(answer=None))
 
     async def is_stored_in(self, lease: SessionLease) -> bool:
@@ -208,7 +208,7 @@ class Member:
 
     @property
     def open_turn(self) -> OwnTurn | None:
-        """The turn, unless the member has answered its present step."""
+        """The turn, unless the target has answered its present step."""
         answer = self.report.answer
         return None if self.turn and answer and answer.turn_zxid == self.turn.zxid else self.turn
 
@@ -232,7 +232,7 @@ class Member:
         return False
 
     async def read_offer(self, turn: OwnTurn) -> Offer:
-        """Read and verify this member's part of the offer, across lost sessions. Raises AbstainError.
+        """Read and verify this target's part of the offer, across lost sessions. Raises AbstainError.
 
         Read it once for each trial, and keep it: a later write of a listing, such as the commit, voids the proof.
         """
@@ -278,7 +278,7 @@ def _turn_of(data: bytes | None, stat: Stat) -> OwnTurn | None:
     if not stat.ephemeral_owner:  # Nothing would ever end it.
         return None
     try:
-        return OwnTurn(stat.mzxid, stat.ephemeral_owner, Turn.decode(data))
+        return OwnTurn(stat.mzxid, stat.ephemeral_owner, TrialTurn.decode(data))
     except ValueError:
         return OwnTurn(stat.mzxid, stat.ephemeral_owner, None)
 

@@ -1,4 +1,4 @@
-"""Puts a follower together, and runs it. `tracking` applies the states of PATH, and `turns` adds the trials."""
+"""Puts a follower together, and runs it. `znode_tracker` applies the states of PATH, and `trial_responder` adds the trials."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ import anyio
 from zkstore.client import Client, internals
 from zkstore.client.recipes.mirror import Mirror
 from zkstore.client.recipes.protected import in_any_session, retry
-from zkstore.deploy.follow.applying import Applier, Programs
-from zkstore.deploy.follow.reporting import Reporter
-from zkstore.deploy.follow.tracking import Tracker, while_healing
+from zkstore.deploy.follow.reporter import Reporter
+from zkstore.deploy.follow.version_applier import Applier, Programs
 from zkstore.deploy.follow.versions import Versions
+from zkstore.deploy.follow.znode_tracker import Tracker, while_healing
 from zkstore.errors import NoAuthError
-lazy from zkstore.client.recipes.member import Member
-lazy from zkstore.deploy.follow.turns import Turns
+lazy from zkstore.client.recipes.deploy_target import DeployTarget
+lazy from zkstore.deploy.follow.trial_responder import TrialResponder
 lazy from zkstore.deploy.formats.reports import Kind
 
 _REFUSED_RETRY_S: Final = 5.0  # No server says when a client that it has refused may come back.
@@ -34,7 +34,7 @@ class Task(NamedTuple):
     group: str | None = None
 
 
-class Follower:
+class FolderFollower:
     """Keeps the folder of `versions` current. `say` gets a line for each switch and each new problem."""
 
     def __init__(self, client: Client, task: Task, versions: Versions, say: Callable[[str], None]) -> None:
@@ -43,10 +43,12 @@ class Follower:
         self._folder = versions.folder
         self._say = say
         self._applier = Applier(versions, task.programs, task.pause_s, say)
-        self._member = None
+        self._target = None
         if task.group is not None:
-            self._member = Member(client, task.path, task.group, say, kind=Kind.FOLLOWER, folder=str(versions.folder))
-        self._reporter = Reporter(self._member, versions, self._applier, say)
+            self._target = DeployTarget(
+                client, task.path, task.group, say, kind=Kind.FOLLOWER, folder=str(versions.folder)
+            )
+        self._reporter = Reporter(self._target, versions, self._applier, say)
 
     async def apply_once(self) -> str:
         """Apply the current state. Return the problem, or "" after a success."""
@@ -64,18 +66,20 @@ class Follower:
         await self._reporter.adopt()
         async with anyio.create_task_group() as tasks, AsyncExitStack() as stack:
             tasks.start_soon(self._applier.keep_clean)
-            if self._member is not None:
-                tasks.start_soon(self._member.run)
+            if self._target is not None:
+                tasks.start_soon(self._target.run)
             tracker = self._tracker_of(await while_healing(lambda: self._open_mirror(stack), self._applier.heal))
-            if self._member is not None:
-                await Turns(self._client, self._member, tracker, self._applier, self._reporter, self._say).run()
+            if self._target is not None:
+                await TrialResponder(
+                    self._client, self._target, tracker, self._applier, self._reporter, self._say
+                ).run()
             while True:
                 await tracker.wait()
                 await tracker.apply_path()
 
     def _mirror(self) -> Mirror:
         # A report is judged by the newest zxid at or below its path, so a follower that reports needs all levels.
-        if self._task.is_file and self._member is None:
+        if self._task.is_file and self._target is None:
             return internals.mirror_down_to(self._client, self._task.path, 0)
         return self._client.mirror(self._task.path)
 

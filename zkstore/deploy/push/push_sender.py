@@ -9,16 +9,16 @@ from typing import Final, NamedTuple
 import anyio
 
 from zkstore import errors
-from zkstore.client import host_tables, new_acls
+from zkstore.client import new_acls, report_reading
 from zkstore.client.client import Client
 from zkstore.client.retrying import TRANSIENT_ERRORS
 from zkstore.client.transaction import request_bytes
 from zkstore.deploy.formats import listing
-from zkstore.deploy.formats.hosts import Subtree
 from zkstore.deploy.formats.pushed_versions import Listings, PushedVersion
+from zkstore.deploy.formats.report_table import Subtree
 from zkstore.deploy.formats.trials import Change
 from zkstore.deploy.push import push_acls, push_plan, push_txn, tree_reading
-from zkstore.deploy.push.push_plan import Choices, Content, Plan, Stamp, Step, Verb
+from zkstore.deploy.push.push_plan import Choices, Content, Operation, Plan, Stamp, Verb
 from zkstore.deploy.push.push_txn import Pusher, Txn
 from zkstore.deploy.push.pushed_tree import PushedTree
 from zkstore.model.acl import Acl
@@ -116,7 +116,7 @@ async def read_subtree(client: Client, push: Push) -> Subtree:
     if push.top not in tree.znodes:
         raise errors.ClientError(f"{push.top} was deleted after the push")
     skipped = [*tree.unreadable, *(path for path in tree.znodes if path in excluded)]
-    return host_tables.subtree_of(client, push.top, tree.znodes, skipped)
+    return report_reading.subtree_of(client, push.top, tree.znodes, skipped)
 
 
 @asynccontextmanager
@@ -145,7 +145,9 @@ async def _prepare(client: Client, push: Push) -> Prepared:
     await _require_same_listings(client, tree)
     plan = _plan(push, tree)
     if push.top not in tree.znodes:
-        plan.steps[:0] = [Step(Verb.CREATE, path, None) for path in await new_acls.missing_parents(client, push.top)]
+        plan.steps[:0] = [
+            Operation(Verb.CREATE, path, None) for path in await new_acls.missing_parents(client, push.top)
+        ]
 
     files = {path for path, content in push.wanted.items() if isinstance(content, bytes)}
     access = await push_acls.decide(client, plan.steps, push.acl, files=files, closed=push.closed)
@@ -186,7 +188,7 @@ def _lacks_group(push: Push, tree: PushedTree) -> bool:
     return push.stamp.names_group and Listings(tree.znodes).group_at(push.top) != push.stamp.group
 
 
-async def _with_upgrades(client: Client, plan: Plan, pusher: Pusher) -> list[Step]:
+async def _with_upgrades(client: Client, plan: Plan, pusher: Pusher) -> list[Operation]:
     """Return the plan's steps, with the upgrade of each listing that the pusher may write."""
     answers = pipelining.pipelined(list(plan.upgrades), client.get_acl)
     allowed = {path: plan.upgrades[path] async for path, (acl, _) in answers if pusher.may_write(acl)}

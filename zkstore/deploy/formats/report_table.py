@@ -1,7 +1,7 @@
 """Judges the reports in a group against a subtree: for `zkstore hosts`, the web UI and `push --wait`.
 
-A member has applied the subtree if it reports, in the session that read it, a zxid from the last change in its own part
-on. A member that follows an unrelated path does not count either way. All paths here include any chroot.
+A target has applied the subtree if it reports, in the session that read it, a zxid from the last change in its own part
+on. A target that follows an unrelated path does not count either way. All paths here include any chroot.
 """
 
 from collections import Counter
@@ -20,11 +20,11 @@ from zkstore.model.stat import Stat
 from zkstore.model.text_paths import is_within, parent_of
 
 GRACE_S: Final = 2.0
-"""How long a member may be late before it is behind. A program may write into the subtree all the time."""
+"""How long a target may be late before it is behind. A program may write into the subtree all the time."""
 
 
 class Progress(Enum):
-    """Whether a member has dealt with the state that it is judged by. It may have failed at that."""
+    """Whether a target has dealt with the state that it is judged by. It may have failed at that."""
 
     DONE = "done"
     LATE = "late"  # for less than GRACE_S, as far as is known
@@ -32,8 +32,8 @@ class Progress(Enum):
     UNKNOWN = "unknown"  # It follows only what the judge has skipped.
 
 
-class State(Enum):
-    """The word for a member in a table. Only FAILED and BEHIND are reasons for an alert."""
+class ReportState(Enum):
+    """The word for a target in a table. Only FAILED and BEHIND are reasons for an alert."""
 
     FAILED = "failed"
     BEHIND = "behind"
@@ -45,16 +45,16 @@ class State(Enum):
 
 _STATES: Final = frozendict(
     {
-        Progress.DONE: State.CURRENT,
-        Progress.LATE: State.UPDATING,
-        Progress.OVERDUE: State.BEHIND,
-        Progress.UNKNOWN: State.UNKNOWN,
+        Progress.DONE: ReportState.CURRENT,
+        Progress.LATE: ReportState.UPDATING,
+        Progress.OVERDUE: ReportState.BEHIND,
+        Progress.UNKNOWN: ReportState.UNKNOWN,
     }
 )
 
 
 class Row(NamedTuple):
-    """The judgement of one member.
+    """The judgement of one target.
 
     Attributes:
         znode: the path of its report.
@@ -76,18 +76,18 @@ class Row(NamedTuple):
         return self.progress in (Progress.LATE, Progress.OVERDUE)
 
     @property
-    def state(self) -> State:
+    def state(self) -> ReportState:
         if self.problem:
-            return State.FAILED
-        return State.IN_TRIAL if self.is_in_trial else _STATES[self.progress]
+            return ReportState.FAILED
+        return ReportState.IN_TRIAL if self.is_in_trial else _STATES[self.progress]
 
 
 class Line(NamedTuple):
-    """What a table shows of `members` equal members. Hosts have written these texts, so escape them."""
+    """What a table shows of `members` equal targets. Hosts have written these texts, so escape them."""
 
     host: str
     path: str
-    state: State
+    state: ReportState
     version: str
     problem: str
     members: int = 1
@@ -95,7 +95,7 @@ class Line(NamedTuple):
 
 @dataclass(slots=True)
 class Arrival:
-    """For `push --wait`: how many members have applied the push, and a sentence on each that has not."""
+    """For `push --wait`: how many targets have applied the push, and a sentence on each that has not."""
 
     applied: int = 0
     failed: list[str] = field(default_factory=list)
@@ -106,7 +106,7 @@ class Arrival:
         return self.applied >= count and not self.failed and not self.late
 
     def is_final(self, count: int) -> bool:
-        """Return whether to stop waiting. After a failure, the late members still get to report their own errors."""
+        """Return whether to stop waiting. After a failure, the late targets still get to report their own errors."""
         return not self.late and (self.applied >= count or bool(self.failed))
 
 
@@ -144,10 +144,10 @@ class Group(NamedTuple):
         reports = self._replace(decoded=earlier.decoded if earlier else {}).reports()
         return self._replace(decoded={self.znodes[path][0]: report for path, report in reports.items()})
 
-    def members(self) -> dict[str, Report]:
-        """Return the valid reports by their ids, or by their paths if they have none, the longest member first.
+    def targets(self) -> dict[str, Report]:
+        """Return the valid reports by their ids, or by their paths if they have none, the longest target first.
 
-        A member that has given up a session has two reports until that one expires. The newer one counts.
+        A target that has given up a session has two reports until that one expires. The newer one counts.
         """
         found = {}
         for path, report in sorted(self.reports().items(), key=lambda each: self.znodes[each[0]][1].czxid):
@@ -182,8 +182,8 @@ class Table(NamedTuple):
     """The judgement of a group.
 
     Attributes:
-        rows: the members that follow the subtree, a part of it, or a folder above it.
-        unrelated: the other members.
+        rows: the targets that follow the subtree, a part of it, or a folder above it.
+        unrelated: the other targets.
         unreadable_count: how many reports the judge may not read.
     """
 
@@ -199,13 +199,15 @@ class Table(NamedTuple):
 
     @property
     def is_well(self) -> bool:
-        """Whether all reports are readable, and no member has failed or is behind. A table without rows is well."""
-        return not self.unreadable_count and not any(row.state in (State.FAILED, State.BEHIND) for row in self.rows)
+        """Whether all reports are readable, and no target has failed or is behind. A table without rows is well."""
+        return not self.unreadable_count and not any(
+            row.state in (ReportState.FAILED, ReportState.BEHIND) for row in self.rows
+        )
 
     def lines(self) -> list[Line]:
         """Return the rows for people: equal ones folded, and the worst first."""
-        order = list(State)
-        lines = (line._replace(members=members) for line, members in Counter(map(_line_of, self.rows)).items())
+        order = list(ReportState)
+        lines = (line._replace(members=targets) for line, targets in Counter(map(_line_of, self.rows)).items())
         return sorted(lines, key=lambda line: (order.index(line.state), line.host, line.path, line.version))
 
     def arrival(self) -> Arrival:
@@ -249,7 +251,7 @@ def _unrelated_text(row: Row) -> str:
 
 
 class Subtree:
-    """One state of the subtree at `top`, by which members are judged.
+    """One state of the subtree at `top`, by which targets are judged.
 
     `znodes` has those at and below `top` that were read, and the parent of `top` if that is readable. Nothing is known
     at and below the `skipped` paths, such as unreadable or excluded ones. What is below a listed file is not needed.
@@ -282,7 +284,7 @@ class Subtree:
         return self.top in self._znodes
 
     def judge(self, group: Group) -> Table:
-        """Judge each member. None is OVERDUE yet; `Patience` decides that."""
+        """Judge each target. None is OVERDUE yet; `Patience` decides that."""
         table = Table(group.path, [], [], group.unreadable_count())
         for path, report in sorted(group.reports().items()):
             if isinstance(report, str):
@@ -299,7 +301,7 @@ class Subtree:
         return table
 
     def _judged(self, row: Row, report: Report, own: Stat, part: str) -> Row:
-        """`part` is as much of the subtree as the member follows."""
+        """`part` is as much of the subtree as the target follows."""
         if part in self._zxids and part in self._znodes:
             needed_zxid = self._znodes[part][1].mzxid if report.kind is Kind.PROGRAM else self._zxids[part]
             has_seen = report.zxid >= needed_zxid
@@ -314,15 +316,15 @@ class Subtree:
         is_going_back = report.answer is not None and not row.is_in_trial
         is_done = has_seen and report.is_fresh(own) and not is_going_back
         row = row._replace(progress=Progress.DONE if is_done else Progress.LATE, needed_zxid=needed_zxid)
-        # The listings also know the version of a member that names none, and of a file that a later push found equal.
-        is_this_state = row.state is State.CURRENT and report.zxid <= self._newest_zxid
+        # The listings also know the version of a target that names none, and of a file that a later push found equal.
+        is_this_state = row.state is ReportState.CURRENT and report.zxid <= self._newest_zxid
         if is_this_state and (part == report.path or not report.id):
             return row._replace(runs=self._version_at(part) or report.runs)
         return row
 
 
 class Patience:
-    """Remembers since when each member is late, across the tables of one subtree and group."""
+    """Remembers since when each target is late, across the tables of one subtree and group."""
 
     def __init__(self) -> None:
         self._late: dict[str, tuple[float, int]] = {}  # by report: when it becomes overdue, and the zxid that it lacks
@@ -330,7 +332,7 @@ class Patience:
         """When the last table changes without any news, or None."""
 
     def apply(self, table: Table, now_s: float) -> Table:
-        """Mark as OVERDUE each member that has lacked one and the same change for GRACE_S."""
+        """Mark as OVERDUE each target that has lacked one and the same change for GRACE_S."""
         late = {}
         for row in table.rows:
             if row.is_late and row.report and not row.is_in_trial:

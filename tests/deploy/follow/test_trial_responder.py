@@ -18,9 +18,9 @@ from tests.client.recipes.mirror_steps import Dialler, run
 from tests.deploy.follow.followers import follower, quick_retries  # noqa: F401
 from tests.waiting import until
 from zkstore.client import Client, connect
-from zkstore.deploy.follow import following, tracking, versions
+from zkstore.deploy.follow import folder_follower, versions, znode_tracker
 from zkstore.deploy.formats.reports import Answer, Report, Verdict
-from zkstore.deploy.formats.trials import Change, Step
+from zkstore.deploy.formats.trials import Change, TrialStep
 from zkstore.testing.servers import Server
 
 # ruff: noqa: F811
@@ -89,7 +89,7 @@ class Host:
         await until(is_there, lambda: (found, self.said))
         return next(filter(condition, found))
 
-    async def give(self, pusher: Client, step: Step) -> int:
+    async def give(self, pusher: Client, step: TrialStep) -> int:
         return await offering.give_turn(pusher, (await self.report()).id, step)
 
     async def answer(self, zxid: int) -> Answer:
@@ -97,11 +97,11 @@ class Host:
         assert answer is not None
         return answer
 
-    async def ask(self, pusher: Client, step: Step) -> Answer:
+    async def ask(self, pusher: Client, step: TrialStep) -> Answer:
         return await self.answer(await self.give(pusher, step))
 
     async def passes(self, pusher: Client) -> None:
-        for step in Step:
+        for step in TrialStep:
             assert (await self.ask(pusher, step)).verdict is Verdict.PASSED, self.said
 
     async def is_back(self) -> tuple[str | None, str | None, str]:
@@ -129,9 +129,9 @@ def test_the_commit_of_a_passed_offer_needs_no_second_switch_or_command(address:
     async def main() -> None:
         async with host_of(address, folder) as host, host.following():
             async with host.trial({"/t/a": b"2"}) as pusher:
-                assert (await host.ask(pusher, Step.CHECK))[1:] == (Verdict.PASSED, "", False)
+                assert (await host.ask(pusher, TrialStep.CHECK))[1:] == (Verdict.PASSED, "", False)
                 assert (host.has(), host.ran("check"), host.ran("health")) == ("1", ["1", "2"], ["1", "1"])
-                assert (await host.ask(pusher, Step.SWITCH)).verdict is Verdict.PASSED
+                assert (await host.ask(pusher, TrialStep.SWITCH)).verdict is Verdict.PASSED
                 runs, version = (await host.report()).runs, (host.live / "a").resolve()
                 assert (host.has(), runs and runs.label) == ("2", "two")
                 await offering.push(host.writer, "/t", {"a": b"2", "b": b"1"}, "two")
@@ -160,8 +160,8 @@ def test_a_host_that_fails_goes_back_while_its_turn_is_still_there(shared: Serve
     async def main() -> None:
         async with host_of(shared.address, folder) as host, host.following():
             async with host.trial({"/t/a": f"bad-{program}".encode(), "/t/new": b""}) as pusher:
-                await host.ask(pusher, Step.CHECK)
-                answer = await host.ask(pusher, Step.SWITCH)
+                await host.ask(pusher, TrialStep.CHECK)
+                answer = await host.ask(pusher, TrialStep.SWITCH)
                 assert (answer.verdict, program in answer.reason, answer.was_failing) == (Verdict.FAILED, True, False)
                 await until(lambda: host.ran()[2:])
                 assert (host.has(), os.path.lexists(host.live / "new")) == ("1", False)
@@ -186,7 +186,7 @@ def test_a_host_never_switches_to_an_offer_that_has_not_passed_its_check(
     async def main() -> None:
         async with host_of(shared.address, tmp_path) as host, host.following():
             async with host.trial(changes) as pusher:
-                for step in Step:
+                for step in TrialStep:
                     answer = await host.ask(pusher, step)
                     assert (answer.verdict, reason in answer.reason) == (verdict, True), answer
             assert (await host.is_back(), host.ran()) == (("1", "one", ""), ["1"])
@@ -199,7 +199,7 @@ def test_a_host_says_that_it_was_failing_and_an_offer_can_cure_it(shared: Server
         async with host_of(shared.address, tmp_path, b"bad-health") as host, host.following():
             assert "the health check failed" in (await host.report()).problem
             async with host.trial({"/t/a": b"2"}) as pusher:
-                for step in Step:
+                for step in TrialStep:
                     assert (await host.ask(pusher, step))[1:] == (Verdict.PASSED, "", True)
                 assert not (await host.report()).problem
 
@@ -223,8 +223,8 @@ def test_a_host_without_a_copy_has_none_after_a_failed_turn(shared: Server, fold
     async def main() -> None:
         async with host_of(shared.address, folder, b"bad-check") as host, host.following():
             async with host.trial({"/t/a": b"bad-health"}) as pusher:
-                await host.ask(pusher, Step.CHECK)
-                assert (await host.ask(pusher, Step.SWITCH)).verdict is Verdict.FAILED
+                await host.ask(pusher, TrialStep.CHECK)
+                assert (await host.ask(pusher, TrialStep.SWITCH)).verdict is Verdict.FAILED
             file, label, problem = await host.is_back()
             # Without files there is no command, so the program still has those of the trial.
             assert (file, label, "the check failed" in problem) == (None, "two", True)
@@ -237,8 +237,8 @@ def test_a_follower_of_one_file_takes_its_turns(shared: Server, tmp_path: Path) 
     async def main() -> None:
         async with host_of(shared.address, tmp_path) as host, host.following(path="/t/a", is_file=True):
             async with host.trial({"/t/a": b"bad-health", "/t/b": b"2"}) as pusher:
-                await host.ask(pusher, Step.CHECK)
-                assert (await host.ask(pusher, Step.SWITCH)).verdict is Verdict.FAILED
+                await host.ask(pusher, TrialStep.CHECK)
+                assert (await host.ask(pusher, TrialStep.SWITCH)).verdict is Verdict.FAILED
             assert await host.is_back() == ("1", "one", "")
             async with host.trial({"/t/a": b"2", "/t/b": b"2"}) as pusher:
                 await host.passes(pusher)
@@ -255,10 +255,10 @@ def test_the_writes_of_others_reach_a_host_in_its_trial_and_can_take_back_its_pa
     async def main() -> None:
         async with host_of(shared.address, tmp_path) as host, host.following():
             async with host.trial({"/t/a": b"2"}) as pusher:
-                await host.ask(pusher, Step.CHECK)
+                await host.ask(pusher, TrialStep.CHECK)
                 await host.writer.set("/t/b", b"2")
                 await until(lambda: host.has("b") == "2")
-                assert (await host.ask(pusher, Step.SWITCH)).verdict is Verdict.PASSED
+                assert (await host.ask(pusher, TrialStep.SWITCH)).verdict is Verdict.PASSED
                 zxid = (await host.writer.set("/t/b", b"3")).mzxid
                 await until(lambda: host.has("b") == "3")
                 assert (host.has(), (await host.report()).zxid < zxid) == ("2", True)
@@ -278,10 +278,10 @@ def test_the_next_trial_may_begin_before_a_host_has_seen_the_end_of_the_last(sha
                 await host.passes(pusher)
                 await host.dialler.cut()
             async with host.trial({"/t/b": b"3"}) as pusher:
-                zxid = await host.give(pusher, Step.CHECK)
+                zxid = await host.give(pusher, TrialStep.CHECK)
                 host.dialler.mend()
                 assert (await host.answer(zxid)).verdict is Verdict.PASSED
-                assert (await host.ask(pusher, Step.SWITCH)).verdict is Verdict.PASSED
+                assert (await host.ask(pusher, TrialStep.SWITCH)).verdict is Verdict.PASSED
                 assert (host.has(), host.has("b")) == ("1", "3")
 
     run(main, "asyncio")
@@ -291,8 +291,8 @@ def test_a_slow_health_check_does_not_keep_a_host_on_a_trial_that_has_ended(shar
     async def main() -> None:
         async with host_of(shared.address, tmp_path) as host, host.following():
             async with host.trial({"/t/a": b"slow-health"}) as pusher:
-                await host.ask(pusher, Step.CHECK)
-                await host.give(pusher, Step.SWITCH)
+                await host.ask(pusher, TrialStep.CHECK)
+                await host.give(pusher, TrialStep.SWITCH)
                 await until(lambda: "slow-health" in host.ran("health"))
             assert await host.is_back() == ("1", "one", "")
 
@@ -307,8 +307,8 @@ def test_a_host_that_loses_its_session_in_its_turn_goes_back_without_servers(
     async def main() -> None:
         async with host_of(shared.address, tmp_path) as host, host.following():
             async with host.trial({"/t/a": f"slow-{program}".encode()}) as pusher:
-                await host.ask(pusher, Step.CHECK)
-                zxid = await host.give(pusher, Step.SWITCH)
+                await host.ask(pusher, TrialStep.CHECK)
+                zxid = await host.give(pusher, TrialStep.SWITCH)
                 await until(lambda: f"slow-{program}" in host.ran(program))
                 await host.dialler.cut()
                 if program == "command":
@@ -325,7 +325,7 @@ def test_a_host_that_loses_its_session_in_its_turn_goes_back_without_servers(
 def test_a_host_whose_pass_is_stored_keeps_and_heals_the_offer_until_it_can_read_the_path(
     shared: Server, folder: Path, monkeypatch: pytest.MonkeyPatch, is_committed: bool
 ) -> None:
-    monkeypatch.setattr(tracking, "HEAL_INTERVAL_S", 0.02)
+    monkeypatch.setattr(znode_tracker, "HEAL_INTERVAL_S", 0.02)
 
     async def main() -> None:
         async with host_of(shared.address, folder) as host, host.following():
@@ -357,9 +357,9 @@ def test_the_way_back_outlasts_cleaning_and_even_a_deleted_hidden_folder(
             await host.writer.set("/t/a", b"bad-check")  # So following PATH cannot bring the old files back.
             for _ in range(3):
                 async with host.trial({"/t/a": b"slow-health"}) as pusher:
-                    await host.ask(pusher, Step.CHECK)
+                    await host.ask(pusher, TrialStep.CHECK)
                     count = host.ran("health").count("slow-health")
-                    await host.give(pusher, Step.SWITCH)
+                    await host.give(pusher, TrialStep.SWITCH)
                     await until(lambda: host.ran("health").count("slow-health") > count)  # noqa: B023
                     if is_deleted:
                         shutil.rmtree(tmp_path / ".live.zkstore")
@@ -404,7 +404,7 @@ def test_a_host_whose_command_fails_reports_the_version_that_it_last_ran(shared:
 def test_a_follower_that_ends_in_a_trial_goes_back_at_its_restart_unless_its_pass_was_stored(
     shared: Server, folder: Path, monkeypatch: pytest.MonkeyPatch, point: str, number: signal.Signals
 ) -> None:
-    monkeypatch.setattr(following, "_PATIENCE_S", 0.02)
+    monkeypatch.setattr(folder_follower, "_PATIENCE_S", 0.02)
     value = f"slow-{point}"
 
     async def main() -> None:
@@ -412,10 +412,10 @@ def test_a_follower_that_ends_in_a_trial_goes_back_at_its_restart_unless_its_pas
             async with host.process() as process, host.trial({"/t/a": value.encode()}) as pusher:
                 await host.is_back()
                 session_id = (await host.report()).session_id
-                zxid = await host.give(pusher, Step.CHECK)
+                zxid = await host.give(pusher, TrialStep.CHECK)
                 if point != "check":
                     await host.answer(zxid)
-                    zxid = await host.give(pusher, Step.SWITCH)
+                    zxid = await host.give(pusher, TrialStep.SWITCH)
                 if point == "pass":
                     await host.answer(zxid)
                     await until(lambda: not any(path.name == "back" for path in folder.rglob("*")))
@@ -445,7 +445,7 @@ def test_a_follower_that_ends_in_a_trial_goes_back_at_its_restart_unless_its_pas
 def test_an_idle_follower_sends_no_request_even_while_it_repeats_what_has_failed(
     shared: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, options: dict[str, Any]
 ) -> None:
-    monkeypatch.setattr(tracking, "HEAL_INTERVAL_S", 0.005)
+    monkeypatch.setattr(znode_tracker, "HEAL_INTERVAL_S", 0.005)
 
     async def main() -> None:
         async with host_of(shared.address, tmp_path, b"bad-health") as host, host.following(**options):

@@ -1,4 +1,4 @@
-"""A follower's part in trials: finds each event, and does the action that `follower_states` names for it."""
+"""A follower's part in trials: finds each event, and does the action that `responder_states` names for it."""
 
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -7,23 +7,23 @@ from typing import Final
 import anyio
 
 from zkstore.client import Client
-from zkstore.client.recipes.member import AbstainError, ClosedOfferError, Member, Offer, OwnTurn
+from zkstore.client.recipes.deploy_target import AbstainError, ClosedOfferError, DeployTarget, Offer, OwnTurn
 from zkstore.client.session_lease import SessionLease
-from zkstore.deploy.follow.applying import Applier
 from zkstore.deploy.follow.contents import Offered
-from zkstore.deploy.follow.follower_states import TABLE, Action, Event, State
-from zkstore.deploy.follow.reporting import Reporter
-from zkstore.deploy.follow.tracking import Tracker
+from zkstore.deploy.follow.reporter import Reporter
+from zkstore.deploy.follow.responder_states import TABLE, Action, Event, State
+from zkstore.deploy.follow.version_applier import Applier
+from zkstore.deploy.follow.znode_tracker import Tracker
 from zkstore.deploy.formats.pushed_versions import PushedVersion
 from zkstore.deploy.formats.reports import Verdict
-from zkstore.deploy.formats.trials import Change, Step
+from zkstore.deploy.formats.trials import Change, TrialStep
 
 _SESSION_LOST: Final = "it has lost its session"
 _TRIAL_ENDED: Final = "the trial has ended"
 
 
 @dataclass(slots=True)
-class _Trial:
+class _JoinedTrial:
     """What a follower remembers of the trial that it is in."""
 
     turn: OwnTurn
@@ -32,25 +32,25 @@ class _Trial:
     pushed_before: PushedVersion | None = None  # the version of the files to which it would go back
 
 
-class Turns:
-    """Follows PATH through `tracker`, and takes the turns of `member`."""
+class TrialResponder:
+    """Follows PATH through `tracker`, and takes the turns of `target`."""
 
     def __init__(
         self,
         client: Client,
-        member: Member,
+        target: DeployTarget,
         tracker: Tracker,
         applier: Applier,
         reporter: Reporter,
         say: Callable[[str], None],
     ) -> None:
         self._client = client
-        self._member = member
+        self._target = target
         self._tracker = tracker
         self._applier = applier
         self._reporter = reporter
         self._say = say
-        self._trial: _Trial | None = None
+        self._trial: _JoinedTrial | None = None
 
     async def run(self) -> None:
         """Run until cancelled."""
@@ -69,7 +69,7 @@ class Turns:
 
         async def wait_for_turn() -> None:
             while self._turn_event() is None:
-                await self._member.moved.wait()
+                await self._target.moved.wait()
             tasks.cancel_scope.cancel()
 
         while (event := self._turn_event()) is None:
@@ -79,20 +79,20 @@ class Turns:
                 tasks.start_soon(wait_for_turn)
                 await self._tracker.wait()
                 tasks.cancel_scope.cancel()
-        if event is not Event.TURN_GONE and (turn := self._member.turn):
-            self._trial = self._trial or _Trial(turn)
+        if event is not Event.TURN_GONE and (turn := self._target.turn):
+            self._trial = self._trial or _JoinedTrial(turn)
             self._trial.turn = turn
         return event
 
     def _turn_event(self) -> Event | None:
         if self._is_turn_gone():
             return Event.TURN_GONE
-        if (turn := self._member.open_turn) is None:
+        if (turn := self._target.open_turn) is None:
             return None
-        return Event.SWITCH_TURN if turn.value and turn.value.step is Step.SWITCH else Event.CHECK_TURN
+        return Event.SWITCH_TURN if turn.value and turn.value.step is TrialStep.SWITCH else Event.CHECK_TURN
 
     def _is_turn_gone(self) -> bool:
-        turn = self._member.turn
+        turn = self._target.turn
         return self._trial is not None and (turn is None or turn.owner != self._trial.turn.owner)
 
     # --- actions ----------------------------------------------------------------------------------
@@ -104,19 +104,19 @@ class Turns:
                 pass
             case Action.APPLY_PATH, _:
                 await self._tracker.apply_path()
-            case Action.CHECK_OFFER, _Trial() as trial:
+            case Action.CHECK_OFFER, _JoinedTrial() as trial:
                 return await self._check_offer(trial)
-            case Action.TRY_OFFER, _Trial() as trial:
+            case Action.TRY_OFFER, _JoinedTrial() as trial:
                 return await self._try_offer(trial)
             case Action.DROP_WAY_BACK, _:
                 await self._applier.drop_way_back()
                 await self._reporter.note_runs()
-            case Action.GO_BACK, _Trial() as trial:
+            case Action.GO_BACK, _JoinedTrial() as trial:
                 await self._go_back(trial)
-            case Action.APPLY_PATH_WITH_OFFER, _Trial(offer=Offer() as offer) as trial:
+            case Action.APPLY_PATH_WITH_OFFER, _JoinedTrial(offer=Offer() as offer) as trial:
                 if problem := await self._tracker.apply_with_offer(_offered(offer), offer.pushed):
                     self._answer(trial, Verdict.FAILED, problem)
-            case Action.REPEAT_ANSWER, _Trial() as trial if answer := self._member.report.answer:
+            case Action.REPEAT_ANSWER, _JoinedTrial() as trial if answer := self._target.report.answer:
                 self._answer(trial, answer.verdict, answer.reason)
             case Action.SYNC_AND_APPLY_PATH, _:
                 await self._tracker.sync()  # The commit comes before the end of the turn, but through another mirror.
@@ -124,12 +124,12 @@ class Turns:
                 return Event.RETURNED
             case Action.CLEAR_ANSWER, _:
                 self._trial = None
-                self._member.clear_answer()
+                self._target.clear_answer()
             case _:
                 raise AssertionError(action)
         return None
 
-    async def _check_offer(self, trial: _Trial) -> Event:
+    async def _check_offer(self, trial: _JoinedTrial) -> Event:
         if (offer := await self._read_offer(trial)) is None:
             return Event.NOT_PASSED
         await self._tracker.sync()
@@ -137,12 +137,12 @@ class Turns:
         trial.was_failing = bool(await self._tracker.apply_path())
         return self._judge(trial, await self._tracker.check(_offered(offer)))
 
-    async def _try_offer(self, trial: _Trial) -> Event:
+    async def _try_offer(self, trial: _JoinedTrial) -> Event:
         if (offer := await self._read_offer(trial)) is None:
             return Event.NOT_PASSED
         await self._applier.pause()
         lease = await self._tracker.while_healing(self._client.session_lease)
-        if not await self._member.is_trial_running(trial.turn, lease):
+        if not await self._target.is_trial_running(trial.turn, lease):
             return self._judge(trial, _SESSION_LOST if lease.is_over else _TRIAL_ENDED)
 
         trial.pushed_before = self._reporter.pushed
@@ -153,7 +153,7 @@ class Turns:
             return self._judge(trial, problem)
         self._reporter.note_problem("")
         self._judge(trial, "")
-        if await self._member.is_stored_in(lease):
+        if await self._target.is_stored_in(lease):
             return Event.PASSED
         return self._judge(trial, _SESSION_LOST if lease.is_over else "the servers have refused its report")
 
@@ -167,45 +167,45 @@ class Turns:
             problem = (await self._applier.check_health()).problem
             tasks.cancel_scope.cancel()
 
-        undo = lease.on_end(self._member.moved.notify)
+        undo = lease.on_end(self._target.moved.notify)
         try:
             async with anyio.create_task_group() as tasks:
                 tasks.start_soon(check)
                 while not (lease.is_over or self._is_turn_gone()):
-                    await self._member.moved.wait()
+                    await self._target.moved.wait()
                 problem = _SESSION_LOST if lease.is_over else _TRIAL_ENDED
                 tasks.cancel_scope.cancel()
         finally:
             undo()
         return problem
 
-    async def _go_back(self, trial: _Trial) -> None:
+    async def _go_back(self, trial: _JoinedTrial) -> None:
         if self._applier.has_way_back:
             self._reporter.pushed = trial.pushed_before
             await self._applier.go_back()
             await self._reporter.note_runs()
         self._tracker.is_due = True  # That attempt repeats and reports whatever has failed here.
 
-    async def _read_offer(self, trial: _Trial) -> Offer | None:
+    async def _read_offer(self, trial: _JoinedTrial) -> Offer | None:
         """Return the offer, or answer why there is none."""
         try:
-            trial.offer = trial.offer or await self._tracker.while_healing(lambda: self._member.read_offer(trial.turn))
+            trial.offer = trial.offer or await self._tracker.while_healing(lambda: self._target.read_offer(trial.turn))
         except* ClosedOfferError as errors:  # One unreadable file would make it refuse all of PATH.
-            trial.was_failing = bool(self._member.report.problem)
+            trial.was_failing = bool(self._target.report.problem)
             self._answer(trial, Verdict.FAILED, str(errors.exceptions[0]))
         except* AbstainError as errors:
             self._answer(trial, Verdict.ABSTAINS, str(errors.exceptions[0]))
         return trial.offer
 
-    def _judge(self, trial: _Trial, problem: str) -> Event:
+    def _judge(self, trial: _JoinedTrial, problem: str) -> Event:
         self._answer(trial, Verdict.FAILED if problem else Verdict.PASSED, problem)
         return Event.NOT_PASSED if problem else Event.PASSED
 
-    def _answer(self, trial: _Trial, verdict: Verdict, reason: str) -> None:
-        before = self._member.report.answer
+    def _answer(self, trial: _JoinedTrial, verdict: Verdict, reason: str) -> None:
+        before = self._target.report.answer
         if reason and not (before and before.reason == reason):
             self._say(f"{'takes no part in' if verdict is Verdict.ABSTAINS else 'does not pass'} the trial: {reason}")
-        self._member.answer(trial.turn, verdict, reason, was_failing=trial.was_failing)
+        self._target.answer(trial.turn, verdict, reason, was_failing=trial.was_failing)
 
 
 def _offered(offer: Offer) -> Offered:

@@ -11,10 +11,10 @@ import anyio
 
 from zkstore.client.recipes.mirror import Mirror
 from zkstore.client.recipes.readings import Reading, Readings
-from zkstore.deploy.follow.applying import Applier, Outcome
 from zkstore.deploy.follow.contents import NO_OFFER, Contents, Offered, UnreadableError, contents_of
-from zkstore.deploy.follow.reporting import Reporter
+from zkstore.deploy.follow.reporter import Reporter
 from zkstore.deploy.follow.settling import Settling
+from zkstore.deploy.follow.version_applier import Applier, Outcome
 from zkstore.errors import ClientError, RequestError
 from zkstore.model.text_paths import parent_of
 lazy from zkstore.deploy.formats.pushed_versions import PushedVersion
