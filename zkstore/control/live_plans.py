@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 from zkstore.client import new_acls
 from zkstore.client.client import Client
-from zkstore.deploy.formats.trial_listing import is_rewrite
+from zkstore.deploy.formats.listing_comparison import is_rewrite
 from zkstore.errors import NoAuthError, NodeExistsError, NoNodeError, StorageError
 from zkstore.history.deleted_records import DeletedRecords
 from zkstore.model import paths

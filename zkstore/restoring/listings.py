@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 
 from zkstore.deploy.formats import listing
-from zkstore.deploy.formats.trial_listing import is_rewrite
+from zkstore.deploy.formats.listing_comparison import have_same_names, is_only_stamped, is_rewrite
 from zkstore.model.record import acl_of, data_of, stat_of, with_stat
 from zkstore.model.text_paths import child_of, parent_of
 from zkstore.restoring import planner
@@ -39,9 +39,9 @@ def without_outdated_listings(plan: Plan, live: Mapping[str, bytes | None]) -> P
         now = live.get(path)
         if not (now and current and listing.is_listing(data_of(now))):
             continue
-        if _have_same_names(path, current, wanted) and not is_rewrite(data_of(current), data_of(now)):
+        if have_same_names(current, wanted) and not is_rewrite(data_of(current), data_of(now)):
             staying[path] = data_of(current)
-        elif _is_only_stamped(path, current, now):
+        elif is_only_stamped(current, now):
             replaced[path] = _with_value_of(current, now)
     steps = [step for step in plan.steps if step.verb is not StepVerb.SET or step.path not in staying]
     changes = [each._replace(current=replaced.get(each.path.decode(), each.current)) for each in plan.changes]
@@ -98,22 +98,6 @@ def _parse(path: str, folder: bytes | None) -> listing.Listing | None:
     with suppress(listing.ListingVersionError):
         return listing.parse(path, folder and data_of(folder))
     return None
-
-
-def _have_same_names(path: str, folder: bytes | None, other: bytes | None) -> bool:
-    first, second = _parse(path, folder), _parse(path, other)
-    return first is not None and second is not None and first.marks.keys() == second.marks.keys()
-
-
-def _is_only_stamped(path: str, folder: bytes, later: bytes) -> bool:
-    """Return whether the later writes have left a listing 2 with the same names and the same group."""
-    is_same_folder = planner.is_same_znode(folder, later) and _have_same_names(path, folder, later)
-    return is_same_folder and _has_later_listing(later) and _group(path, folder) == _group(path, later)
-
-
-def _group(path: str, folder: bytes) -> str | None:
-    found = _parse(path, folder)
-    return found.header.group if found and found.header else None
 
 
 def _with_value_of(record: bytes, later: bytes) -> bytes:

@@ -20,7 +20,7 @@ from zkstore.model.forgetting import AMBIGUOUS_PLACEHOLDER, is_placeholder
 from zkstore.model.paths import ancestors, parent_of, sequence_number_of, text_of
 from zkstore.model.record import acl_of, data_of, stat_of
 from zkstore.restoring import interim_acls
-lazy from zkstore.deploy.formats.trial_listing import is_only_rewritten, is_rewrite
+lazy from zkstore.deploy.formats.listing_comparison import is_only_rewritten, is_rewrite
 
 CHANGED_MEANWHILE: Final = "it was changed meanwhile, and stays as it is"
 OTHER_ACL_STAYS: Final = "it has another ACL now, which stays"

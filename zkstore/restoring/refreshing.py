@@ -18,7 +18,7 @@ from zkstore.model.stat import Stat
 from zkstore.restoring import interim_acls, logins, pipelining, planner, subtrees
 from zkstore.restoring.planner import Omission, Plan, RecordChange, own_acl
 lazy from zkstore.deploy.formats.listing import is_listing
-lazy from zkstore.deploy.formats.trial_listing import is_only_rewritten
+lazy from zkstore.deploy.formats.listing_comparison import is_only_rewritten
 
 
 class ChangedSinceError(errors.StorageError):

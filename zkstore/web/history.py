@@ -5,7 +5,7 @@ from typing import Any, Final
 
 from zkstore.common.slicing import sorted_in_steps
 from zkstore.deploy.formats.json_values import encodable
-from zkstore.deploy.formats.trial_listing import is_only_rewritten
+from zkstore.deploy.formats.listing_comparison import is_only_rewritten
 from zkstore.errors import DamageError, NoNodeError, StorageError
 from zkstore.history import deploys, walk
 from zkstore.history.past import in_both

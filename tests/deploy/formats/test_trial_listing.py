@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.deploy.formats.deploy_trees import file, folder, stat
-from zkstore.deploy.formats import listing, trial_listing
+from zkstore.deploy.formats import listing, listing_comparison, trial_listing
 from zkstore.deploy.formats.listing import Header
 from zkstore.deploy.formats.pushed_versions import Listings, PushedVersion
 
@@ -24,8 +24,8 @@ def test_no_number_of_rewrites_changes_whose_the_files_are_or_revives_a_listing(
         now = now._replace(mzxid=now.mzxid + 10, version=now.version + 1)
         assert listing.parse("/a", data).pushed_zxid(now) == pushed_zxid
         assert listing.parse("/a", data).marks == listing.parse("/a", first).marks
-        assert trial_listing.is_rewrite(before, data)
-        assert trial_listing.is_rewrite(first, data)
+        assert listing_comparison.is_rewrite(before, data)
+        assert listing_comparison.is_rewrite(first, data)
 
 
 @pytest.mark.parametrize("data", [None, b"", b"a program's value", b"zkstore folder\n", b"zkstore pushed\n{\na\n"])
@@ -37,11 +37,11 @@ def test_other_writes_are_no_rewrites():
     data, now = folder("ab", 5, "v1", time_ms=7)
     rewrite = trial_listing.rewritten("/a", data, now)
     pushed_again = listing.encode_version_2(dict.fromkeys("ab", ""), Header(1, 3, label="v1", time_ms=7))
-    assert not trial_listing.is_rewrite(rewrite, pushed_again)
-    assert not trial_listing.is_rewrite(folder("ab", 9, "v1", time_ms=8)[0], rewrite)  # the undo of a later push
-    assert not trial_listing.is_rewrite(folder("a", 5, "v1", time_ms=7)[0], rewrite)
-    assert not trial_listing.is_rewrite(b"1", b"1")
-    assert not trial_listing.is_rewrite(b"zkstore pushed 3\n", rewrite)
+    assert not listing_comparison.is_rewrite(rewrite, pushed_again)
+    assert not listing_comparison.is_rewrite(folder("ab", 9, "v1", time_ms=8)[0], rewrite)  # the undo of a later push
+    assert not listing_comparison.is_rewrite(folder("a", 5, "v1", time_ms=7)[0], rewrite)
+    assert not listing_comparison.is_rewrite(b"1", b"1")
+    assert not listing_comparison.is_rewrite(b"zkstore pushed 3\n", rewrite)
 
 
 def test_each_change_needs_the_nearest_folder_that_exists():

@@ -6,9 +6,9 @@ from typing import Any, Final
 from zkstore.cli.common.acl_format import acl_text, acl_value
 from zkstore.cli.common.data_difference import data_difference
 from zkstore.cli.common.screen import Screen, data_value, path_text, preview
-from zkstore.deploy.formats import listing
 from zkstore.model import record as records_
 from zkstore.offline.inspection.diff import Aspect, ZnodeDifference
+lazy from zkstore.deploy.formats.listing_comparison import have_same_names
 
 SIGNS: Final = {"added": ("+", "green"), "removed": ("-", "red"), "changed": ("~", "yellow")}
 
@@ -18,13 +18,7 @@ def without_push_notes(each: ZnodeDifference) -> ZnodeDifference | None:
 
     The rest of a listing says when and where it was pushed, as a Stat does.
     """
-    if each.before is None or each.after is None:
-        return each
-    try:
-        old, new = (listing.decode("", records_.data_of(record)) for record in (each.before, each.after))
-    except listing.ListingVersionError:
-        return each
-    if old is None or old != new:
+    if not have_same_names(each.before, each.after):
         return each
     aspects = tuple(aspect for aspect in each.aspects if aspect is not Aspect.DATA)
     return each._replace(aspects=aspects) if aspects else None

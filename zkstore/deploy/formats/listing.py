@@ -19,6 +19,9 @@ _FIRST_LINE_OF_ANY_VERSION: Final = re.compile(rb"zkstore (?:folder|pushed)(?: (
 _DIGEST_PREFIX: Final = "sha256:"
 _DIGEST_DIGITS: Final = 32
 
+NO_VERSION: Final = -1
+"""A header's version that matches no folder. Only a trial writes it."""
+
 NO_MARK: Final = ""
 FOREIGN: Final = "other"
 """The mark of a file that stays listed, although somebody else may have written it."""

@@ -4,19 +4,15 @@ The rewrite stays even if the trial fails, so it must mean nothing:
 
 - Each file remains push's or another writer's, as it was. The header's `zxid` keeps the old bound.
 - A listing that an undo or a restore has written remains one.
-- Undo and the web UI can recognise it, and look through it at the last deploy.
+- Undo and the web UI can recognise it (`listing_comparison`), and look through it at the last deploy.
 """
 
 from collections.abc import Container, Iterable
-from typing import Final
 
 from zkstore.deploy.formats import listing
-from zkstore.deploy.formats.listing import Header, Listing
-from zkstore.model.record import data_of, stat_of
+from zkstore.deploy.formats.listing import Header
 from zkstore.model.stat import Stat
 from zkstore.model.text_paths import ancestors
-
-_NO_VERSION: Final = -1
 
 
 def folders_to_rewrite(changed: Iterable[str], existing: Container[str]) -> set[str]:
@@ -47,42 +43,5 @@ def rewritten(path: str, data: bytes | None, stat: Stat) -> bytes | None:
         return listing.encode_version_2(found.marks, header)
     if old is not None and old.czxid == new.czxid and old.version >= new.version:
         # It was copied from another history, and sets would count the folder's version up to it.
-        return listing.encode_version_2(found.marks, old._replace(version=_NO_VERSION))
+        return listing.encode_version_2(found.marks, old._replace(version=listing.NO_VERSION))
     return data
-
-
-def is_rewrite(before: bytes | None, after: bytes | None) -> bool:
-    """Return whether `after` is the listing `before`, as any number of trials would have rewritten it.
-
-    A push's own write is none, even with the same names. Equal listings count; other values never do.
-    """
-    try:
-        old, new = listing.parse("", before), listing.parse("", after)
-    except listing.ListingVersionError:
-        return False
-    if old is None or new is None:
-        return False
-    if before == after:
-        return True
-    if new.header is None or (new.header.zxid is None and new.header.version != _NO_VERSION):
-        return False
-    return old.marks == new.marks and _notes(old) == _notes(new)
-
-
-def is_only_rewritten(before: bytes | None, after: bytes | None) -> bool:
-    """Like `is_rewrite`, for two records of a folder. Their Stats also reveal a push that was undone in between."""
-    if before is None or after is None or not is_rewrite(data_of(before), data_of(after)):
-        return False
-    old, new = stat_of(before), stat_of(after)
-    is_later_version = (old.czxid, old.ctime_ms) == (new.czxid, new.ctime_ms) and old.mzxid < new.mzxid
-    return is_later_version and _bound(before) == _bound(after)
-
-
-def _bound(folder: bytes) -> int | None:
-    found = listing.parse("", data_of(folder))
-    return found.pushed_zxid(stat_of(folder)) if found and found.marks else None
-
-
-def _notes(found: Listing) -> tuple[object, ...]:
-    header = found.header or Header(0, 0)
-    return header.label, header.time_ms, header.group

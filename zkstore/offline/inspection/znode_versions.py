@@ -10,7 +10,7 @@ from typing import Final, NamedTuple, Protocol
 
 import msgpack
 
-from zkstore.deploy.formats.trial_listing import is_rewrite
+from zkstore.deploy.formats.listing_comparison import is_rewrite
 from zkstore.errors import DamageError, StorageError
 from zkstore.model import record as records_
 from zkstore.model import zxid as zxids
