@@ -10,6 +10,6 @@ Read the folders in this order:
 `formats` lies below the client, because settings, history and the web UI read them too. The other three use the client.
 This file imports nothing, so each part loads alone. The commands' arguments and output are in `cli`.
 
-Two modules belong to the client, whose mirrors they use: `client.recipes.deploy_target` reports in a group, for a follower and
-for a setting, and `client.report_reading` reads such a group.
+Two modules belong to the client, whose mirrors they use: `client.recipes.deploy_target` reports in a group, for a
+follower and for a setting, and `client.report_reading` reads such a group.
 """

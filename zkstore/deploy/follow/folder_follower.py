@@ -1,4 +1,4 @@
-"""Puts a follower together, and runs it. `znode_tracker` applies the states of PATH, and `trial_responder` adds the trials."""
+"""Puts a follower together, and runs it. `znode_tracker` applies each state, and `trial_responder` adds trials."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a follower with `--report` does next, as a table. This only decides; `trial_responder` finds the events, and acts."""
+"""What a follower with `--report` does next, as a table. `trial_responder` finds the events, and acts."""
 
 from enum import Enum, auto
 from typing import Final

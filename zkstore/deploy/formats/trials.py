@@ -4,7 +4,7 @@ All are ephemerals of one session of the pusher, in `GROUP/trials`:
 
     trial-SESSION                      the `Record`: the pushed path, and later the changes
     trial-SESSION.zkstore-offer%2Fa    an offer: the new value of the file /a, with that file's ACL
-    turn-ID                            a `TrialTurn`: asks the target with that id to check the offer, or to switch to it
+    turn-ID                            a `TrialTurn`: asks the target with that id to check the offer, or switch to it
 
 The pusher creates the record without changes, to queue. Then one txn sets it with the changes, creates all offers, and
 rewrites listings (`trial_listing`). Targets may write in GROUP, so only that rewrite shows who has made the offer. Then
