@@ -86,7 +86,7 @@ def test_equal_rows_fold_and_the_worst_come_first():
     table = SHOP.judge(group(PROGRAM, PROGRAM, FOLLOWER._replace(host="web2", problem="no")))
     assert table.lines() == [
         Line("web2:/live", "/shop", ReportState.FAILED, "one", "no"),
-        Line("web1", "/shop/b", ReportState.CURRENT, "two", "", targets=2),
+        Line("web1", "/shop/b", ReportState.CURRENT, "two", "", members=2),
     ]
     assert (table.head_count, table.arrival().applied) == (2, 1)
 
