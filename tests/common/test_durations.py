@@ -1,5 +1,7 @@
 """Durations have one syntax, in flags and in settings."""
 
+from importlib import import_module
+
 import pytest
 
 from zkstore.cli.common.parsing import Parser
@@ -32,7 +34,19 @@ def test_a_number_that_looks_like_seconds_keeps_its_meaning_with_a_warning(capsy
     assert "--timeout 5 means 5 milliseconds; for seconds, write 5s" in capsys.readouterr().err
 
 
-def timeout_of(text: str) -> int:
+@pytest.mark.parametrize("command", ["push config /shop", "hosts /shop", "follow /shop live"])
+@pytest.mark.parametrize("number", ["5", "999"])
+def test_a_deploys_small_timeout_needs_a_unit(command: str, number: str, capsys: pytest.CaptureFixture[str]) -> None:
+    with pytest.raises(SystemExit, match="2"):
+        import_module(f"zkstore.cli.{command.split()[0]}").main([*command.split()[1:], "--timeout", number])
+    assert f"write {number}s or {number}ms" in capsys.readouterr().err
+
+
+def test_a_strict_timeout_keeps_the_meaning_of_a_large_number_and_of_a_unit() -> None:
+    assert [timeout_of(text, is_strict=True) for text in ("1000", "5ms", "5s")] == [1000, 5, 5000]
+
+
+def timeout_of(text: str, *, is_strict: bool = False) -> int:
     parser = Parser("lock", "")
-    parser.add_timeout("--timeout", default_ms=None, text="")
+    parser.add_timeout("--timeout", default_ms=None, text="", is_strict=is_strict)
     return parser.parse(["--timeout", text]).timeout

@@ -117,7 +117,7 @@ def _parse(arguments: list[str]) -> argparse.Namespace:
         metavar="N",
         help="also exit with 1 if fewer than N hosts report (default: 1)",
     )
-    parser.add_timeout("--timeout", default_ms=_TIMEOUT_MS, text="the longest time for reading")
+    parser.add_timeout("--timeout", default_ms=_TIMEOUT_MS, text="the longest time for reading", is_strict=True)
     parser.add_json()
     server_options.add_arguments(parser, server_options.LOCALHOST, has_chroot=True)
 
