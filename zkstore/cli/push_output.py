@@ -104,16 +104,34 @@ def print_refusal(push: Push, prepared: Prepared) -> None:
     offers = [f"to publish it as it is, add --acl {shlex.quote(acl_text(offer))}"] if offer else []
     for reason in (*plan.refusals, *offers, *map(_conflict_text, plan.conflicts)):
         _warn(reason)
-    if mergeable := [
-        conflict.path for conflict in plan.conflicts if conflict.may_merge and conflict.path not in push.closed
-    ]:
-        named = [globs.only(push.top, path, push.wanted) for path in mergeable] if len(mergeable) <= _NAMED_MAX else []
-        flags = " ".join(f"--merge {shlex.quote(pattern)}" for pattern in named or ["GLOB"])
-        _warn(f"to leave such a file as it is on the servers, unless it is a secret, add {flags}")
     if plan.conflicts:
         zxid = zxids.text(max(conflict.zxid for conflict in plan.conflicts))
         _warn(f"to keep such a change, make it in the folder too; to discard it, add --overwrite {zxid}")
+    if advice := _merge_advice(push, plan):
+        _warn(advice)
     _warn("refused")
+
+
+def _merge_advice(push: Push, plan: Plan) -> str | None:
+    """Return how the other writers' values can stay, if they can."""
+    shared = push.choices.shared
+    mergeable = [
+        each for each in plan.conflicts if each.may_merge and (each.path in shared or each.path not in push.closed)
+    ]
+    if not mergeable:
+        return None
+    unshared = [each.path for each in mergeable if each.path not in shared]
+    if len(unshared) > _NAMED_MAX:
+        flags = ["--merge GLOB"]
+    else:
+        flags = [f"--merge {shlex.quote(globs.only(push.top, path, push.wanted))}" for path in unshared]
+    advice = "to leave such a file as it is on the servers"
+    if unshared:
+        advice += ", unless it is a secret"
+    if baseless := [each.zxid for each in mergeable if each.lacks_base]:
+        advice = f"push cannot tell whether your file has changed too. If it has not, then {advice}"
+        flags.append(f"--keep {zxids.text(max(baseless))}")
+    return f"{advice}, add {' '.join(flags)}"
 
 
 def _warn(text: str) -> None:
@@ -157,7 +175,7 @@ def _kept_text(kept: Kept) -> str:
         text = f"keep {kept.path}, as somebody else wrote it on {local_time(kept.time_ms)}"
     if kept.is_compared:
         return text
-    return f"{text}; it is new to --merge, so push cannot tell whether your file has changed too"
+    return f"{text}; --keep lets that win, whatever your file holds"
 
 
 def _conflict_text(conflict: Conflict) -> str:

@@ -18,8 +18,8 @@ def write(folder, files):
         (folder / name).write_bytes(data)
 
 
-def offered(said):
-    return re.search(r"(--overwrite) (0x\w+)", said).groups()
+def offered(said, flag="--overwrite"):
+    return re.search(rf"({flag}) (0x\w+)", said).groups()
 
 
 def before_commit(monkeypatch, action, times=1):

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.push.steps import write
+from tests.cli.push.steps import offered, write
 from tests.trials import trials
 from tests.waiting import wait_until
 from zkstore.cli.main import main
@@ -114,7 +114,10 @@ class Story:
         flags = self.draw.choice([[], ["--merge", "[ab]"], ["--merge", "[ab]"], ["--merge", "*"]])
         excluded = name if self.draw.random() < 0.2 else None
         if (said := self.push(flags, excluded)) and self.draw.random() < 0.5:
-            assert not self.push([*flags, "--overwrite", said.partition("--overwrite ")[2].split()[0]], excluded)
+            if flags and "--keep" in said and self.draw.random() < 0.5:
+                self.push([*flags, *offered(said, "--keep")], excluded)
+            else:
+                assert not self.push([*flags, *offered(said)], excluded)
 
     def push(self, flags, excluded=None):
         """Check one push. Return its output if it is refused."""

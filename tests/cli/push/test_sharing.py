@@ -29,7 +29,7 @@ def test_a_refusal_says_when_and_offers_a_merge_that_keeps_only_that_file(push, 
     said = push("--apply", code=1)
     assert re.search(rf"was written by somebody else {TIME}", said)
     said = push("--apply", *shlex.split(re.search(r"add (--merge .*)", said)[1]))
-    assert "it is new to --merge" in said
+    assert "--keep lets that win" in said
     assert values(program, "a[1]", "limit") == [b"9", b"6"]
     assert b"sha256" not in program.get("/shop/nginx")[0]
 
@@ -84,9 +84,35 @@ def test_a_kept_value_is_still_protected_from_a_push_without_merge(push, program
     assert "/shop/limit was written by somebody else" in push("--apply", code=1)
 
 
-def test_a_shared_file_that_a_program_has_created_first_is_kept(push, program):
+@pytest.mark.parametrize("theirs", [b"9", None])
+@pytest.mark.parametrize("flag", ["--keep", "--overwrite"])
+def test_without_a_base_the_user_chooses_a_side_once(push, program, folder, theirs, flag):
+    push("--apply")
+    program.set("/shop/limit", theirs) if theirs else program.delete("/shop/limit")
+    write(folder, {"limit": b"6"})
+    push("--merge", "limit", "--exit-code", code=1)
+    said = push(*MERGE, code=1)
+    assert "add --merge" not in said
+    push(*MERGE, *offered(said, flag))
+    push(*MERGE)
+    assert values(program, "limit") == [theirs if flag == "--keep" else b"6"]
+
+
+def test_keep_covers_neither_a_later_write_nor_a_file_with_a_base(push, program, folder):
+    push("--apply")
+    program.set("/shop/limit", b"8")
+    stale = offered(push(*MERGE, code=1), "--keep")
+    program.set("/shop/limit", b"9")
+    keep = offered(push(*MERGE, *stale, code=1), "--keep")
+    push(*MERGE, *keep)
+    assert push("--apply", code=1).endswith("add --merge limit\nzkstore push: refused\n")
+    write(folder, {"limit": b"6"})
+    assert "--keep" not in push(*MERGE, *keep, code=1)
+
+
+def test_a_shared_file_that_a_program_has_created_first_can_be_kept(push, program):
     program.create("/shop/limit", b"9", makepath=True)
-    assert "keep /shop/limit" in push(*MERGE)
+    assert "keep /shop/limit" in push(*MERGE, *offered(push(*MERGE, code=1), "--keep"))
     assert values(program, "limit") == [b"9"]
 
 

@@ -109,7 +109,7 @@ def test_an_undo_does_not_drop_the_group_that_a_later_push_has_named(run, server
 def test_the_undo_of_a_folders_first_listing_2_claims_neither_the_undone_nor_a_kept_file(run, client, undo_write_of):
     client.transaction().create("/shop", listing.encode("ab")).create("/shop/a", b"1").create("/shop/b", b"1").commit()
     client.set("/shop/b", b"program")
-    run(f"{PUSH} --merge b", a=b"bad", b=b"1")
+    run(f"{PUSH} --merge b --keep {client.exists('/shop/b').mzxid:#x}", a=b"bad", b=b"1")
     undo_write_of("/shop/a")
     said = run(PUSH, 1)
     assert "/shop/a has another value" in said

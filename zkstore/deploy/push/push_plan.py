@@ -30,6 +30,8 @@ class Choices(NamedTuple):
         shared: the paths of `--merge`.
         excluded: the paths of `--exclude`. None of them is among the wanted ones.
         own_zxid: the txn in which this push's trial has rewritten listings. That is nobody else's write.
+        keep_zxid: the last write of others that stays in a shared file without a base, or -1. A base is the digest
+            from the last push, which shows whether the local file has changed.
     """
 
     deletes: bool = False
@@ -38,6 +40,7 @@ class Choices(NamedTuple):
     shared: Container[str] = ()
     excluded: Container[str] = ()
     own_zxid: int = -1
+    keep_zxid: int = -1
 
 
 class Stamp(NamedTuple):
@@ -77,7 +80,7 @@ class Conflict(NamedTuple):
     """Somebody else's write that the txn would undo. An `overwrite_zxid` from `zxid` on accepts that.
 
     `text` follows the path, and precedes the time of that write, if it is known. With `may_merge`, sharing the file
-    would keep the write instead.
+    would keep the write instead. If it `lacks_base`, that also takes a `keep_zxid` from `zxid` on.
     """
 
     path: str
@@ -85,6 +88,7 @@ class Conflict(NamedTuple):
     zxid: int
     time_ms: int | None = None
     may_merge: bool = False
+    lacks_base: bool = False
 
 
 class Kept(NamedTuple):
@@ -296,7 +300,7 @@ class _Planner:
         is_changed_there = mark is not None if old is None else not self._tree.is_pushed(path)
         has_digest = mark is not None and listing.is_digest(mark)
         may_merge = not has_digest or mark == listing.digest_mark(data)
-        if is_changed_there and may_merge and is_shared:
+        if is_changed_there and may_merge and is_shared and (has_digest or self._may_keep(path)):
             self._plan.kept.append(Kept(path, old and old.stat.mtime_ms, is_compared=has_digest))
         elif old is None:
             self._create(path, data, may_merge=may_merge)
@@ -304,6 +308,15 @@ class _Planner:
             if is_changed_there:
                 self._protect_file(path, may_merge=may_merge)
             self._write(Operation(Verb.SET, path, old, data))
+
+    def _may_keep(self, path: str) -> bool:
+        return self._changed_zxid(path) <= self._choices.keep_zxid
+
+    def _changed_zxid(self, path: str) -> int:
+        """Return the zxid of a znode's last write. No stat has that of a delete, so the parent's stands for it."""
+        if path in self._tree.znodes:
+            return self._tree.znodes[path].stat.mzxid
+        return self._tree.znodes[parent_of(path)].stat.pzxid
 
     def _is_folder(self, path: str) -> bool:
         """Return whether a znode cannot be a file. A program's lock on it does not make it a folder."""
@@ -314,8 +327,7 @@ class _Planner:
 
     def _create(self, path: str, data: bytes | None, *, may_merge: bool = False) -> None:
         if self._tree.mark(path) is not None:
-            zxid = self._tree.znodes[parent_of(path)].stat.pzxid  # No stat has the time of a delete.
-            self._protect(Conflict(path, "was deleted by somebody else", zxid, may_merge=may_merge))
+            self._protect(Conflict(path, "was deleted by somebody else", self._changed_zxid(path), may_merge=may_merge))
         self._write(Operation(Verb.CREATE, path, None, data))
 
     def _write(self, step: Operation) -> None:
@@ -406,7 +418,10 @@ class _Planner:
 
     def _protect(self, conflict: Conflict) -> None:
         if conflict.zxid > self._choices.overwrite_zxid and conflict.zxid != self._choices.own_zxid:
-            self._plan.conflicts.append(conflict._replace(may_merge=conflict.may_merge and self._choices.has_listings))
+            may_merge = conflict.may_merge and self._choices.has_listings
+            has_digest = listing.is_digest(self._tree.mark(conflict.path) or listing.NO_MARK)
+            lacks_base = may_merge and conflict.path in self._wanted and not has_digest
+            self._plan.conflicts.append(conflict._replace(may_merge=may_merge, lacks_base=lacks_base))
 
     def _refuses(self, path: str) -> bool:
         """Refuse a znode that push can neither write nor delete, and return whether it is one."""
