@@ -28,6 +28,16 @@ def differs(plan: Plan) -> bool:
     return bool(plan.unpushed or plan.released) or not all(map(_only_concerns_listing, plan.writes))
 
 
+def print_unmatched(
+    push: Push, prepared: Prepared, left_out: Set[str], *, merge: Sequence[str], exclude: Sequence[str]
+) -> None:
+    """Name the patterns that may be mistyped. They are no error, since their files may come later."""
+    paths = [*push.wanted, *left_out, *prepared.tree.znodes, *prepared.tree.unreadable]
+    for flag, patterns in (("--merge", merge), ("--exclude", exclude)):
+        for pattern in globs.Globs(push.top, patterns).unmatched(paths):
+            _warn(f"{flag} {pattern!r} matches nothing that push has looked at, in the folder or on the servers")
+
+
 def print_preview(push: Push, prepared: Prepared) -> None:
     screen = Screen()
     shown = _shown_writes(prepared.plan)

@@ -469,6 +469,7 @@ def test_each_host_is_named_with_its_error_once_all_have_reported(push, report, 
         "--exclude ../a",
         "--merge /",
         "--keep 0x1",
+        "--exclude " + "*a" * 30,
     ],
 )
 def test_options_that_could_do_nothing_are_wrong_usage(push, flags):

@@ -230,6 +230,22 @@ def test_a_pattern_that_repeats_the_folder_or_the_path_is_refused(push, program,
     assert program.get_children("/shop/shop") == []
 
 
+def test_a_list_of_patterns_is_refused_unless_a_file_has_that_name(push, program, folder):
+    write(folder, {"a.key": b"1", "limit,old": b"1"})
+    assert "write --exclude '*.key' --exclude docs" in push("--apply", "--exclude", "*.key,docs", code=2)
+    assert "write --merge '*.key' --merge '*.pem'" in push("--apply", "--merge", "*.{key,pem}", code=2)
+    assert not program.exists("/shop")
+    assert "limit,old" not in push("--apply", "--exclude", "limit,old")
+
+
+def test_only_a_pattern_that_matches_neither_a_file_nor_a_znode_is_named(push, program, folder):
+    push("--apply")
+    program.create("/shop/state")
+    write(folder, {"README": b""})
+    said = push("--merge", "limit", "--merge", "limt", "--exclude", "state", "--exclude", "README", "--exclude", "*.md")
+    assert re.findall(r"push: (.*) matches nothing", said) == ["--merge 'limt'", "--exclude '*.md'"]
+
+
 @pytest.mark.parametrize("change", [None, "set", "delete"])
 def test_an_excluded_file_stays_listed_and_stays_whose_it_was(push, program, folder, change):
     push("--apply")

@@ -2,9 +2,15 @@
 
 import glob
 import re
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable, Sequence
+from fnmatch import fnmatchcase
+from typing import Final
 
 from zkstore.model.text_paths import child_of
+
+STARS_MAX: Final = 20
+
+_BRACES: Final = re.compile(r"\{([^{}]*,[^{}]*)\}")
 
 
 class Globs:
@@ -15,23 +21,45 @@ class Globs:
 
     def __init__(self, top: str, patterns: Iterable[str]) -> None:
         self._prefix = child_of(top, "")
-        anchored = [_from_top(pattern) for pattern in patterns]
-        expressions = [
-            glob.translate(pattern + below, recursive=True, include_hidden=True, seps="/")
-            for pattern in anchored
-            for below in ("", "/**")
-        ]
-        self._expression = re.compile("|".join(expressions)) if expressions else None
+        self._parts = {pattern: _parts_of(pattern) for pattern in patterns}
 
     def __contains__(self, path: object) -> bool:
-        if self._expression is None or not isinstance(path, str) or not path.startswith(self._prefix):
+        return isinstance(path, str) and any(self._matches(parts, path) for parts in self._parts.values())
+
+    def unmatched(self, paths: Collection[str]) -> list[str]:
+        """Return the patterns that match none of these paths."""
+        return [
+            pattern for pattern, parts in self._parts.items() if not any(self._matches(parts, path) for path in paths)
+        ]
+
+    def _matches(self, parts: Sequence[str], path: str) -> bool:
+        """Match name by name, because the expression of `glob.translate` takes exponential time for many stars."""
+        if path == self._prefix or not path.startswith(self._prefix):
             return False
-        return path != self._prefix and self._expression.match(path.removeprefix(self._prefix)) is not None
+        names = path.removeprefix(self._prefix).split("/")
+        starts: Sequence[int] = [0]
+        for part in parts:
+            if part == "**":
+                starts = range(starts[0], len(names))
+            else:
+                starts = [start + 1 for start in starts if start < len(names) and fnmatchcase(names[start], part)]
+            if not starts:
+                return False
+        return True
 
 
 def is_valid(pattern: str) -> bool:
     """Return whether a pattern can match something below the top."""
-    return not {"", ".", ".."} & set(_from_top(pattern).split("/"))
+    return not {"", ".", ".."} & set(_parts_of(pattern))
+
+
+def alternatives(pattern: str) -> list[str]:
+    """Return the patterns that a user means by `*.{md,txt}` or `*.md,docs`, or none if it is no such list."""
+    if braces := _BRACES.search(pattern):
+        found = [pattern[: braces.start()] + each + pattern[braces.end() :] for each in braces[1].split(",")]
+    else:
+        found = [each.strip() for each in pattern.split(",")]
+    return [each for each in found if each != pattern and is_valid(each)]
 
 
 def only(top: str, path: str, others: Iterable[str]) -> str:
@@ -42,6 +70,9 @@ def only(top: str, path: str, others: Iterable[str]) -> str:
     return f"/{pattern}" if is_ambiguous else pattern
 
 
-def _from_top(pattern: str) -> str:
+def _parts_of(pattern: str) -> list[str]:
+    """Return a pattern for each name from the top on."""
     pattern = pattern.rstrip("/")
-    return pattern.removeprefix("./").removeprefix("/") if "/" in pattern else f"**/{pattern}"
+    if "/" not in pattern:
+        return ["**", pattern]
+    return pattern.removeprefix("./").removeprefix("/").split("/")

@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 from zkstore.common import file_status
 from zkstore.deploy.follow.contents import NAME_BYTES_MAX, PATH_BYTES_MAX
 from zkstore.deploy.formats import listing
+from zkstore.deploy.push import globs
 from zkstore.deploy.push.push_plan import Content
 from zkstore.errors import ConfigError
 from zkstore.model import paths
@@ -27,12 +28,14 @@ class Folder(NamedTuple):
             itself does not count here, because every temporary folder is closed.
         is_closed: whether other users may not enter the folder itself.
         executables: the files that their owner may execute.
+        left_out: the topmost files and folders that are excluded.
     """
 
     wanted: dict[str, Content]
     closed: frozenset[str]
     is_closed: bool
     executables: frozenset[str]
+    left_out: frozenset[str]
 
     def secrets(self, *, has_login: bool) -> frozenset[str]:
         """Return the files that must not be published. Without a login, a folder that is closed as a whole has none."""
@@ -55,6 +58,7 @@ def _read(folder: Path, top: str, txn_bytes_max: int, excluded: Container[str]) 
     wanted: dict[str, Content] = {}
     closed: set[str] = set()
     executables = set()
+    left_out: set[str] = set()
     umask = _umask()
     path_bytes = file_bytes = 0
     # Links in the path are resolved once, because `follow` may switch one meanwhile.
@@ -64,7 +68,8 @@ def _read(folder: Path, top: str, txn_bytes_max: int, excluded: Container[str]) 
         parent, directory = folders.pop()
         with os.scandir(directory) as found:
             entries = {name: entry for entry in found if (name := _name_of(entry)) != ".git"}
-        entries = {name: entry for name, entry in entries.items() if child_of(parent, name) not in excluded}
+        left_out.update(path for name in entries if (path := child_of(parent, name)) in excluded)
+        entries = {name: entry for name, entry in entries.items() if child_of(parent, name) not in left_out}
         wanted[parent] = frozenset(entries)
         for name, entry in sorted(entries.items()):
             path = child_of(parent, name)
@@ -87,7 +92,8 @@ def _read(folder: Path, top: str, txn_bytes_max: int, excluded: Container[str]) 
     if not any(isinstance(content, bytes) for content in wanted.values()):  # as after a clone without its submodules
         raise ConfigError(f"{folder} has no files, so there is nothing to push")
     files = frozenset(path for path in closed if isinstance(wanted[path], bytes))
-    return Folder(wanted, files, is_closed=not folder.stat().st_mode & stat.S_IXOTH, executables=frozenset(executables))
+    is_closed = not folder.stat().st_mode & stat.S_IXOTH
+    return Folder(wanted, files, is_closed, frozenset(executables), frozenset(left_out))
 
 
 def meant_pattern(pattern: str, folder: Path, top: str) -> str | None:
@@ -95,9 +101,22 @@ def meant_pattern(pattern: str, folder: Path, top: str) -> str | None:
     whole = pattern.removeprefix("./")
     for start in (f"{folder}/", f"{top}/"):
         rest = whole.removeprefix(start).rstrip("/")
-        if whole.startswith(start) and rest and any(folder.glob(rest)) and not any(folder.glob(whole.lstrip("/"))):
+        if whole.startswith(start) and _has_match(folder, [f"/{rest}"]) and not _has_match(folder, [pattern]):
             return f"/{rest}"
     return None
+
+
+def meant_patterns(pattern: str, folder: Path) -> list[str]:
+    """Return the patterns in one that names files only if it is read as a list, with commas or braces."""
+    listed = globs.alternatives(pattern)
+    if listed and _has_match(folder, listed) and not _has_match(folder, [pattern]):
+        return listed
+    return []
+
+
+def _has_match(folder: Path, patterns: list[str]) -> bool:
+    matching = globs.Globs("/", patterns)
+    return any(f"/{each.relative_to(folder)}" in matching for each in folder.rglob("*"))
 
 
 def _umask() -> int:
