@@ -30,16 +30,25 @@ def replaced_listings(plan: Plan) -> list[str]:
 def without_outdated_listings(plan: Plan, live: Mapping[str, bytes | None]) -> Plan:
     """Return the plan as it fits the listings that were written since. `live` has those of `replaced_listings`.
 
-    A later push's listing stays, unless the undo changes its names. The undone files then count as somebody else's,
-    because they are newer than their listing. Otherwise the undo replaces a listing that has the names and the group
-    that it expects. Without a later push's group, the next push would get no trial.
+    A later push's listing stays, unless the undo changes its names, or makes one of its folders a file again. The
+    undone files then count as somebody else's, because they are newer than their listing. Otherwise the undo replaces
+    a listing that has the names and the group that it expects. Without a later push's group, the next push would get
+    no trial.
     """
     staying, replaced = {}, {}
-    for path, (_, current, wanted) in _with_new_values(plan).items():
+    written = _with_new_values(plan)
+    # With the mark `folder` on a file, followers would take a lock on that file for a file in a folder.
+    with_wrong_marks = {
+        parent_of(path)
+        for path, each in written.items()
+        if _parse(path, each.current) and not _parse(path, each.wanted)
+    }
+    for path, (_, current, wanted) in written.items():
         now = live.get(path)
         if not (now and current and listing.is_listing(data_of(now))):
             continue
-        if have_same_names(current, wanted) and not is_rewrite(data_of(current), data_of(now)):
+        may_stay = have_same_names(current, wanted) and path not in with_wrong_marks
+        if may_stay and not is_rewrite(data_of(current), data_of(now)):
             staying[path] = data_of(current)
         elif is_only_stamped(current, now):
             replaced[path] = _with_value_of(current, now)

@@ -64,6 +64,16 @@ def test_a_push_can_be_undone_after_a_later_one_to_the_same_folder(run, client, 
     run(PUSH, 1)
 
 
+def test_a_folder_that_an_undo_makes_a_file_again_loses_its_mark(run, client, undo_write_of):
+    run(PUSH, a=b"1", b=b"1")
+    Path("config/a").unlink()
+    run(f"{PUSH} --overwrite 0x7fffffffffff", **{"a/x": b"1"})
+    run(PUSH, b=b"2")
+    undo_write_of("/shop/a/x")
+    assert [client.get(f"/shop/{name}")[0] for name in "ab"] == [b"1", b"2"]
+    assert listing.parse("/shop", client.get("/shop")[0]).marks["a"] == listing.NO_MARK
+
+
 def test_two_pushes_can_be_undone_one_after_the_other(run, client, undo_write_of):
     run(f"{PUSH} --label v1", a=b"1", b=b"1")
     run(f"{PUSH} --label v2", a=b"bad")

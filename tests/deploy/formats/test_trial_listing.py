@@ -55,7 +55,7 @@ def tree():
         "/shop": folder(["a", "b", "empty"], 10, "one", time_ms=1000, group="/hosts"),
         "/shop/a": folder("x", 20, "two", time_ms=500),  # Its pusher's clock is behind.
         "/shop/a/x": file(20),
-        "/shop/a/own": file(25),
+        "/shop/a/own": file(15),
         "/shop/b": folder("y", 10, "one", time_ms=1000, group="/others"),
         "/shop/b/y": file(10),
         "/shop/empty": folder("", 10),
@@ -82,7 +82,33 @@ def test_a_trials_rewrite_does_not_make_its_listing_the_last_push(tree):
 
 def test_after_an_undo_the_times_tell_the_last_push(tree):
     tree["/shop/a"] = tree["/shop/a"][0], stat(40, version=3)
-    assert Listings(tree).version_at("/shop").text == "one"
+    assert Listings(tree).version_at("/shop").text == "one (edited)"
+
+
+@pytest.mark.parametrize("path", ["/shop/b/new", "/shop/empty/new", "/shop/b/folder/new"])
+def test_a_file_that_was_added_since_the_last_push_is_an_edit(tree, path):
+    tree[path] = file(30)
+    listings = Listings(tree)
+    assert [listings.version_at(each).is_edited for each in ("/shop", "/shop/a", "/shop/b/y")] == [True, False, False]
+    assert listings.version_at("/shop/empty").is_edited == ("empty" in path)
+
+
+def test_locks_and_ephemerals_are_no_edits(tree):
+    tree |= {"/shop/b/y/lock": file(30), "/shop/member": file(30, owner=1)}
+    assert Listings(tree).version_at("/shop").text == "two"
+
+
+@pytest.mark.parametrize(("children", "is_edited"), [(0, True), (1, False)])
+def test_a_deleted_file_is_an_edit_but_an_unreadable_one_is_none(tree, children, is_edited):
+    del tree["/shop/b/y"]
+    tree["/shop/b"] = tree["/shop/b"][0], stat(10, children=children)
+    assert Listings(tree).version_at("/shop").is_edited == is_edited
+
+
+def test_under_a_listing_that_was_put_back_only_a_digest_shows_a_file_to_be_pushed():
+    data, _ = folder({"x": listing.digest_mark(b"1"), "y": listing.NO_MARK}, 5)
+    tree = {"/a": (data, stat(9, version=3, children=2)), "/a/x": file(9, b"1"), "/a/y": file(9)}
+    assert [Listings(tree).version_at(path).is_edited for path in tree] == [True, False, True]
 
 
 def test_an_edit_shows_in_the_versions_that_have_its_file(tree):

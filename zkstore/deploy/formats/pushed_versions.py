@@ -3,9 +3,11 @@
 A push writes its label, its time and its group into each listing that it changes. The group's path includes any chroot.
 """
 
+from collections import Counter
 from collections.abc import Mapping
 from contextlib import suppress
 from datetime import UTC, datetime
+from functools import cached_property
 from typing import Final, NamedTuple
 
 from zkstore.deploy.formats import listing
@@ -26,7 +28,8 @@ class PushedVersion(NamedTuple):
 
     Attributes:
         label, time_ms: its `--label` and its time, if it had them.
-        is_edited: somebody else has written one of these files since.
+        is_edited: something other than a push has written, added or deleted a file since. An undo or a restore counts,
+            because no listing shows whether the files that it has put back were those of the push.
     """
 
     label: str | None = None
@@ -96,10 +99,14 @@ class Listings:
             return None
         below = {} if self.is_listed_file(path) else self._headers_in(path)
         if below:
-            return _version(below[self._last_of(below)], is_edited=any(map(self._has_edits, below)))
+            last = self._last_of(below)
+            return _version(below[last], is_edited=self._has_changed_in(path, self._pushed_zxid(last)))
         parent, name = _split(path)
         if self.mark(path) is not None and (header := self._listings[parent].header):
-            return _version(header, is_edited=self._is_edited(parent, name))
+            is_edited = self._is_edited(parent, name)
+            if path in self._listings:
+                is_edited |= self._has_changed_in(path, self._pushed_zxid(parent))
+            return _version(header, is_edited=is_edited)
         return None
 
     def _headers_in(self, top: str) -> dict[str, Header]:
@@ -115,13 +122,41 @@ class Listings:
     def _pushed_zxid(self, folder: str) -> int | None:
         return self._listings[folder].pushed_zxid(self._znodes[folder][1])
 
+    def _has_changed_in(self, top: str, pushed_zxid: int | None) -> bool:
+        """Return whether the subtree differs from what its last push has left. None stands for an undone one."""
+        if pushed_zxid is None:
+            return True
+        has_new_file = any(zxid > pushed_zxid and is_within(path, top) for path, zxid in self._unlisted_zxids.items())
+        return has_new_file or any(self._has_edits(folder) for folder in self._listings if is_within(folder, top))
+
+    @cached_property
+    def _unlisted_zxids(self) -> dict[str, int]:
+        """The last write of a file that no push has listed, by the nearest pushed folder. Ephemerals do not count."""
+        zxids: dict[str, int] = {}
+        for path, (_, stat) in self._znodes.items():
+            if stat.num_children or stat.ephemeral_owner or path in self._listings or self.mark(path) is not None:
+                continue
+            owners = (each for each in ancestors(path) if each in self._listings or self.mark(each) is not None)
+            if (owner := next(owners, None)) in self._listings:  # What is below a pushed file reaches no host.
+                zxids[owner] = max(zxids.get(owner, 0), stat.mzxid)
+        return zxids
+
+    @cached_property
+    def _child_counts(self) -> Counter[str]:
+        return Counter(_split(path)[0] for path in self._znodes if path != "/")
+
     def _has_edits(self, folder: str) -> bool:
         if folder not in self._edits_by_folder:
-            self._edits_by_folder[folder] = any(self._is_edited(folder, name) for name in self._listings[folder].marks)
+            is_written = any(self._is_edited(folder, name) for name in self._listings[folder].marks)
+            self._edits_by_folder[folder] = is_written or self._has_lost_a_name(folder)
         return self._edits_by_folder[folder]
 
+    def _has_lost_a_name(self, folder: str) -> bool:
+        """A znode that was not read may be unreadable, so the folder's Stat must show that one is gone."""
+        missing = sum(child_of(folder, name) not in self._znodes for name in self._listings[folder].marks)
+        return missing > max(0, self._znodes[folder][1].num_children - self._child_counts[folder])
+
     def _is_edited(self, folder: str, name: str) -> bool:
-        """Only what is certain counts. A missing file may be unreadable, and after an undo only digests can tell."""
         znode = self._znodes.get(child_of(folder, name))
         if znode is None or listing.is_listing(znode[0]):
             return False
@@ -129,7 +164,7 @@ class Listings:
         if listing.is_digest(mark):
             return mark != listing.digest_mark(znode[0])
         zxid = self._pushed_zxid(folder)
-        return zxid is not None and znode[1].mzxid > zxid
+        return zxid is None or znode[1].mzxid > zxid
 
 
 def _version(header: Header, *, is_edited: bool) -> PushedVersion | None:
