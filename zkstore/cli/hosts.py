@@ -12,13 +12,15 @@ from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.terminal import counted
 from zkstore.client import Client, internals, report_reading
 from zkstore.client.chroot import Chroot
+from zkstore.deploy.formats import fleets
 from zkstore.deploy.formats.report_table import Line, Table
 from zkstore.errors import ClientError, ConfigError, ProtocolError, RequestError
 from zkstore.model import escaping
 
 _EPILOG: Final = """\
 A host appears if it runs `zkstore follow --report GROUP`, or has a setting with report=GROUP. One that has died leaves
-the group with its session, so give --wait the number that you expect. A program counts once for each host and path.
+the group with its session, so their number is compared with the --wait that a push has named for PATH. A program counts
+once for each host and path.
 
 The version is the --label of the push, or else its time. The states are:
   current     it has applied what PATH holds
@@ -52,7 +54,7 @@ def main(arguments: list[str]) -> int:
 async def _run(options: argparse.Namespace) -> int:
     async with client_of(options.server, options) as client:
         with anyio.move_on_after(options.timeout / 1000) as timeout:  # An alert must not hang in an outage.
-            group = options.report or await _remembered_group(client, options.path)
+            group, count = await _group_and_count(client, options)
             table = await report_reading.read_table(client, options.path, group)
             if not table.rows:
                 await _require(client, options.path)
@@ -65,18 +67,27 @@ async def _run(options: argparse.Namespace) -> int:
     elif lines:
         for text in screen.table([_HEADINGS, *map(_cells, lines)]):
             terminal.print_text(text)
-    complaints = _complaints(table, options.path, group, options.wait)
+    complaints = _complaints(table, options.path, group, count)
     for complaint in complaints:
         terminal.print_error(f"zkstore hosts: {complaint}")
     return 0 if table.is_well and not complaints else 1
 
 
-async def _remembered_group(client: Client, path: str) -> str:
+async def _group_and_count(client: Client, options: argparse.Namespace) -> tuple[str, int]:
+    """Return the group, and how many hosts should report there."""
+    path = options.path
     await client.retry(client.sync)
-    if group := await report_reading.remembered_group(client, path):
-        return group
-    await _require(client, path)
-    raise ClientError(f"no push to {path} has named a group; add --report GROUP, as its followers do")
+    fleet = await report_reading.remembered_fleet(client, path)
+    if options.report:
+        group = options.report
+    elif fleet:
+        group = report_reading.group_of(client, fleet)
+    else:
+        await _require(client, path)
+        raise ClientError(f"no push to {path} has named a group; add --report GROUP, as its followers do")
+    if options.wait is not None:
+        return group, options.wait
+    return group, fleets.expected_count(fleet, path, internals.chroot_of(client).to_server(group).decode())
 
 
 async def _require(client: Client, path: str) -> None:
@@ -113,9 +124,8 @@ def _parse(arguments: list[str]) -> argparse.Namespace:
     parser.add_argument(
         "--wait",
         type=parsing.non_negative,
-        default=1,
         metavar="N",
-        help="also exit with 1 if fewer than N hosts report (default: 1)",
+        help="also exit with 1 if fewer than N hosts report (default: the --wait of PATH's pushes, but at least 1)",
     )
     parser.add_timeout("--timeout", default_ms=_TIMEOUT_MS, text="the longest time for reading", is_strict=True)
     parser.add_json()

@@ -4,7 +4,7 @@ The arguments are the client's paths. The tables have the servers' paths, which 
 """
 
 import math
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager, suppress
 
 import anyio
@@ -15,30 +15,42 @@ from zkstore.client.recipes.mirror_copy import Znode
 from zkstore.client.recipes.mirror_sources import Notifier
 from zkstore.client.recipes.protected import children_or_empty
 from zkstore.deploy.formats import report_table, trials
-from zkstore.deploy.formats.pushed_versions import Listings, Znodes
+from zkstore.deploy.formats.fleets import Fleet, Fleets
+from zkstore.deploy.formats.pushed_versions import Znodes
 from zkstore.deploy.formats.report_table import Arrival, Group, Patience, Progress, Subtree, Table
 from zkstore.deploy.formats.reports import Report
 from zkstore.errors import ClientError, NoAuthError, NoNodeError
 from zkstore.model.text_paths import ancestors, parent_of
 
 
-async def remembered_group(client: Client, path: str) -> str | None:
-    """Return the group that the nearest readable listing at or above `path` names, or None.
+async def read_each(client: Client, paths: Iterable[str]) -> dict[str, Znode]:
+    """Return those of some znodes that exist and are readable."""
+    found: dict[str, Znode] = {}
+    for path in paths:
+        found |= await _read_if_possible(client, path)
+    return found
 
-    Raises ClientError if that group is outside the client's chroot.
-    """
-    group = await stored_group(client, path)
-    if group and not client._chroot.contains(group.encode()):
-        raise ClientError(f"the hosts of {path} report in {group}, outside the chroot; connect without it")
-    return group and client._chroot.to_user(group.encode())
+
+async def remembered_fleet(client: Client, path: str) -> Fleet | None:
+    """Return the fleet that the readable listings at and above `path` remember."""
+    return Fleets(await read_each(client, (path, *ancestors(path)))).at(path)
+
+
+def group_of(client: Client, fleet: Fleet) -> str:
+    """Return a fleet's group as the client names it. Raises ClientError if it is outside the client's chroot."""
+    if not client._chroot.contains(fleet.group.encode()):
+        raise ClientError(f"the hosts of {fleet.path} report in {fleet.group}, outside the chroot; connect without it")
+    return client._chroot.to_user(fleet.group.encode())
+
+
+async def remembered_group(client: Client, path: str) -> str | None:
+    fleet = await remembered_fleet(client, path)
+    return fleet and group_of(client, fleet)
 
 
 async def stored_group(client: Client, path: str) -> str | None:
-    """Return the same group as the listing names it, with any chroot."""
-    for folder in (path, *ancestors(path)):
-        if group := Listings(await _read_if_possible(client, folder)).group_at(folder):
-            return group
-    return None
+    fleet = await remembered_fleet(client, path)
+    return fleet and fleet.group
 
 
 async def read_table(client: Client, path: str, group: str) -> Table:

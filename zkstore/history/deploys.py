@@ -39,6 +39,16 @@ def pushed_header(part: Txn) -> Header | None:
     return None
 
 
+def _named_fleet(txn: Txn) -> tuple[str, int] | None:
+    """Return the group and the number of hosts, if this can be the write that names them before a trial."""
+    if isinstance(txn, SetDataTxn) and pushed_header(txn) is None:
+        with suppress(listing.ListingVersionError):
+            found = listing.parse("", txn.data)
+            if found and found.header and found.header.group and found.header.wait is not None:
+                return found.header.group, found.header.wait
+    return None
+
+
 def is_offer(txn: Txn) -> bool:
     """Return whether a txn writes its session's record together with other znodes, as the one with the offers does."""
     return isinstance(txn, MultiTxn) and any(
@@ -73,7 +83,7 @@ def _is_record(path: bytes, session_id: int) -> bool:
 
 def may_be_trials(txn: Txn, writes: list[Write]) -> bool:
     """Return False if `without_trials` would keep some of the writes. This reads no tree."""
-    return is_offer(txn) or all(_is_trial_path(path) for _, path in writes)
+    return is_offer(txn) or _named_fleet(txn) is not None or all(_is_trial_path(path) for _, path in writes)
 
 
 def without_trials(zxid: int, txn: Txn, writes: list[Write], tree_at: Callable[[int], PastTree]) -> list[Write]:
@@ -92,10 +102,16 @@ def without_trials(zxid: int, txn: Txn, writes: list[Write], tree_at: Callable[[
         if isinstance(part, DeleteTxn):
             return is_trial_znode(path, data_of(old), stat_of(old).ephemeral_owner)
         with suppress(listing.ListingVersionError):
-            return isinstance(part, SetDataTxn) and part.data == trial_listing.rewritten("", data_of(old), stat_of(old))
+            return isinstance(part, SetDataTxn) and part.data == rewritten(old)
         return False
 
-    has_rewrites = is_offer(txn)
+    def rewritten(old: bytes) -> bytes | None:
+        if named:
+            return trial_listing.with_first_fleet("", data_of(old), stat_of(old), *named)
+        return trial_listing.rewritten("", data_of(old), stat_of(old))
+
+    named = _named_fleet(txn)
+    has_rewrites = is_offer(txn) or named is not None
     doubtful = {
         path
         for part, path in writes

@@ -32,8 +32,7 @@ def without_outdated_listings(plan: Plan, live: Mapping[str, bytes | None]) -> P
 
     A later push's listing stays, unless the undo changes its names, or makes one of its folders a file again. The
     undone files then count as somebody else's, because they are newer than their listing. Otherwise the undo replaces
-    a listing that has the names and the group that it expects. Without a later push's group, the next push would get
-    no trial.
+    a listing that has the names that it expects.
     """
     staying, replaced = {}, {}
     written = _with_new_values(plan)

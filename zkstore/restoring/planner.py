@@ -20,6 +20,7 @@ from zkstore.model.forgetting import AMBIGUOUS_PLACEHOLDER, is_placeholder
 from zkstore.model.paths import ancestors, parent_of, sequence_number_of, text_of
 from zkstore.model.record import acl_of, data_of, stat_of
 from zkstore.restoring import interim_acls
+lazy from zkstore.deploy.formats.fleets import with_fleet_of
 lazy from zkstore.deploy.formats.listing_comparison import is_only_rewritten, is_rewrite
 
 CHANGED_MEANWHILE: Final = "it was changed meanwhile, and stays as it is"
@@ -122,6 +123,7 @@ def plan(changes: Iterable[RecordChange], *, checks_versions: bool = True, spare
     """
     draft = _without_ephemerals(changes) if spares_ephemerals else Plan(list(changes), [])
     draft = _without_forgotten_values(draft)
+    draft = draft._replace(changes=list(map(_with_live_fleet, draft.changes)))
     created_counts = Counter(
         parent_of(path) for path, current, wanted in draft.changes if current is None and wanted is not None
     )
@@ -131,6 +133,17 @@ def plan(changes: Iterable[RecordChange], *, checks_versions: bool = True, spare
             steps[step.verb].append(step if checks_versions or step.version is None else step._replace(version=None))
     steps[StepVerb.DELETE].sort(key=lambda step: step.path, reverse=True)
     return draft._replace(steps=[step for each in steps.values() for step in each])
+
+
+def _with_live_fleet(change: RecordChange) -> RecordChange:
+    """Keep a pushed folder's group and its number of hosts. Without them, the next push would get no trial."""
+    _, current, wanted = change
+    if current is None or wanted is None or data_of(current) == data_of(wanted):
+        return change
+    data = with_fleet_of(data_of(current), data_of(wanted))
+    if data == data_of(wanted):
+        return change
+    return change._replace(wanted=with_content(wanted, data, acl_of(wanted)))
 
 
 def _steps_of(change: RecordChange, children_created: int) -> Iterator[SubtreeWrite]:

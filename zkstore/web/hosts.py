@@ -5,7 +5,8 @@ from contextlib import suppress
 from typing import Any, Final
 
 from zkstore.common.caches import drop_oldest
-from zkstore.deploy.formats import listing, trials
+from zkstore.deploy.formats import fleets, listing, trials
+from zkstore.deploy.formats.fleets import Fleet, Fleets
 from zkstore.deploy.formats.pushed_versions import Listings
 from zkstore.deploy.formats.report_table import Group, Patience, Subtree, Table
 from zkstore.errors import NoAuthError, NoNodeError, StorageError
@@ -23,15 +24,15 @@ _WATCHER_IDLE_S: Final = 60.0
 type _Znodes = dict[str, tuple[bytes | None, Stat]]
 
 
-def group_at(reader: UserView, path: bytes) -> str | None:
-    """Return the group that a push has named, if `path` is now a pushed folder or one of its files."""
+def fleet_at(reader: UserView, path: bytes) -> Fleet | None:
+    """Return the fleet that a push has named, if `path` is now a pushed folder or one of its files."""
     nearest = dict(_listings_among(reader, (path, parent_of(path))))
     text = path.decode(errors="replace")
     if text not in nearest:
         own = _readable(reader, path) if nearest else {}
         if not own or Listings(nearest).mark(text) is None:
             return None
-    return Listings(dict(_listings_among(reader, (path, *ancestors(path))))).group_at(text)
+    return Fleets(dict(_listings_among(reader, (path, *ancestors(path))))).at(text)
 
 
 def _listings_among(reader: UserView, paths: tuple[bytes, ...]) -> Iterator[tuple[str, tuple[bytes | None, Stat]]]:
@@ -41,12 +42,13 @@ def _listings_among(reader: UserView, paths: tuple[bytes, ...]) -> Iterator[tupl
 def table(reader: UserView, path: bytes) -> Table | None:
     """Judge the hosts of `path`, or return None if it has no group. Raises NoAuthError, NoNodeError, StorageError."""
     reader.record(reader.trees.current(), path)
-    group = group_at(reader, path)
-    if group is None:
+    fleet = fleet_at(reader, path)
+    if fleet is None:
         return None
     # The server writes meanwhile. In this order, a host can only seem late for a moment, and never current too early.
-    targets = _group(reader, group)
-    return _subtree(reader, path, {each.path for each in targets.targets().values()}).judge(targets)
+    targets = _group(reader, fleet.group)
+    found = _subtree(reader, path, {each.path for each in targets.targets().values()}).judge(targets)
+    return found._replace(expected_count=fleets.expected_count(fleet, path.decode(), fleet.group))
 
 
 def _subtree(reader: UserView, top: bytes, followed: set[str]) -> Subtree:
@@ -145,6 +147,7 @@ class Watchers:
             ],
             "line_count": len(lines),
             "head_count": found.head_count,
+            "expected_count": found.expected_count,
             "unreadable_count": found.unreadable_count,
             "changes_soon": patience.next_due_s is not None,
         }

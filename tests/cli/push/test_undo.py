@@ -107,12 +107,12 @@ def test_an_undo_drops_neither_a_later_name_nor_a_later_acl(run, server, client,
     assert "/shop was changed" in run(f"undo data --txn {zxid:#x} --to {server.address} --apply", 1)
 
 
-def test_an_undo_does_not_drop_the_group_that_a_later_push_has_named(run, server, client):
+def test_an_undo_does_not_drop_the_group_that_a_later_push_has_named(run, client, undo_write_of):
     run(PUSH, a=b"1")
     run(PUSH, added=b"bad")
     run(f"{PUSH} --report /hosts --wait 0", a=b"2")
-    undo = f"undo data --txn {client.exists('/shop/added').mzxid:#x} --to {server.address} --apply"
-    assert "/shop was changed" in run(undo, 1)
+    undo_write_of("/shop/added")
+    assert client.children("/shop") == ["a"]
     assert listing.parse("/shop", client.get("/shop")[0]).header.group == "/hosts"
 
 

@@ -33,6 +33,20 @@ def test_the_sample_of_listing_2_opens_and_is_written_the_same():
     assert listing.encode_version_2(marks, header) == stored
 
 
+def test_the_sample_of_listing_2_1_opens_and_is_written_the_same():
+    stored = (SAMPLES / "listing-2.1").read_bytes()
+    marks, header = {"nginx.conf": listing.NO_MARK}, Header(0x100000002, 7, group="/hosts", wait=3)
+    assert listing.parse_to_rewrite("/shop", stored) == Listing(marks, header._replace(minor=1))
+    assert listing.encode_version_2(marks, header) == stored
+
+
+def test_a_later_minor_version_is_followed_but_not_rewritten():
+    later = b'zkstore pushed\n{"czxid":5,"version":3,"minor":2}\na\n'
+    assert listing.decode("/shop", later) == {"a"}
+    with pytest.raises(listing.ListingVersionError, match=r"/shop has format version 2\.2"):
+        listing.parse_to_rewrite("/shop", later)
+
+
 @given(st.frozensets(names | st.sampled_from(["a\u2028b", " a ", "zkstore folder", "{}"])), st.text())
 def test_a_listing_keeps_any_names_and_any_label(listed, label):
     assert listing.decode("/shop", listing.encode(listed)) == listed

@@ -1,4 +1,4 @@
-"""A trial's rewrite of a listing, and the version and the group that listings give a path."""
+"""A trial's rewrite of a listing, and the version that listings give a path."""
 
 import pytest
 from hypothesis import given
@@ -6,6 +6,7 @@ from hypothesis import strategies as st
 
 from tests.deploy.formats.deploy_trees import file, folder, stat
 from zkstore.deploy.formats import listing, listing_comparison, trial_listing
+from zkstore.deploy.formats.fleets import Fleet, Fleets
 from zkstore.deploy.formats.listing import Header
 from zkstore.deploy.formats.pushed_versions import Listings, PushedVersion
 
@@ -128,7 +129,10 @@ def test_a_push_without_a_label_goes_by_its_time_unless_that_is_absurd():
     assert Listings({"/a": folder("x", 5, time_ms=10**30)}).version_at("/a").text == "unnamed"
 
 
-def test_the_nearest_valid_group_counts(tree):
-    assert [Listings(tree).group_at(path) for path in ("/shop/a/x", "/shop/b/y", "/")] == ["/hosts", "/others", None]
-    tree["/shop/b"] = folder("y", 10, group="no path")
-    assert Listings(tree).group_at("/shop/b") == "/hosts"
+@given(listings, st.integers(1, 4), small, small)
+def test_the_first_fleet_is_stored_like_a_rewrite(first, czxid, later, version):
+    before = stat(czxid + later, czxid=czxid, version=version)
+    data = trial_listing.with_first_fleet("/a", first, before, "/hosts", 2)
+    after = before._replace(mzxid=before.mzxid + 10, version=version + 1)
+    assert Fleets({"/a": (data, after)}).at("/a") == Fleet("/a", "/hosts", 2)
+    assert listing.parse("/a", data).pushed_zxid(after) == listing.parse("/a", first).pushed_zxid(before)

@@ -1,6 +1,7 @@
 """A folder's listing: the value of a pushed folder's znode, and push's memory of what it has written there.
 
 The manual's formats.md defines it. Listing 1 has only names. Listing 2 also has a header, and a mark for some names.
+Listing 2.1 adds the number of hosts. A minor version stands in the header, so that older followers can still read it.
 """
 
 import json
@@ -16,6 +17,7 @@ _FIRST_LINE_1: Final = b"zkstore folder\n"
 _FIRST_LINE_2: Final = b"zkstore pushed\n"
 # Later versions add their number, so that this one can tell their listings from files.
 _FIRST_LINE_OF_ANY_VERSION: Final = re.compile(rb"zkstore (?:folder|pushed)(?: ([0-9]+))?\n")
+_MINOR: Final = 1
 _DIGEST_PREFIX: Final = "sha256:"
 _DIGEST_DIGITS: Final = 32
 
@@ -43,6 +45,8 @@ class Header(NamedTuple):
         czxid, version: those of the folder after the write. A czxid of 0 means that one txn creates and sets it.
         zxid: the last txn in which push can have written a file there, or None for the folder's mzxid.
         label, time_ms, group: the push's name, its time, and the group of its followers.
+        wait: how many hosts that group must have. Only the path for which a user has named it has this.
+        minor: the minor version of the format.
     """
 
     czxid: int
@@ -51,6 +55,8 @@ class Header(NamedTuple):
     label: str | None = None
     time_ms: int | None = None
     group: str | None = None
+    wait: int | None = None
+    minor: int | None = None
 
     @staticmethod
     def after_write(old: Stat | None) -> Header:
@@ -62,7 +68,9 @@ class Header(NamedTuple):
         return folder.version == self.version and folder.czxid == (self.czxid or folder.mzxid)
 
 
-_HEADER_TYPES: Final = frozendict(czxid=int, version=int, zxid=int, label=str, time_ms=int, group=str)
+_HEADER_TYPES: Final = frozendict(
+    czxid=int, version=int, zxid=int, label=str, time_ms=int, group=str, wait=int, minor=int
+)
 
 
 class Listing(NamedTuple):
@@ -100,8 +108,9 @@ def is_digest(mark: str) -> bool:
 
 def encode_version_2(marks: Mapping[str, str], header: Header) -> bytes:
     """Return the listing of a folder with these names. No znode's name has a line feed or a tab."""
-    if not marks:  # A follower of 0.11.0 would take an empty folder with listing 2 for a file.
+    if not marks and header.wait is None:  # A follower of 0.11.0 would take an empty folder with listing 2 for a file.
         return encode(())
+    header = header._replace(minor=None if header.wait is None else _MINOR)
     fields = {key: value for key, value in header._asdict().items() if value is not None}
     lines = (f"{name}\t{mark}\n" if mark else f"{name}\n" for name, mark in sorted(marks.items()))
     return _FIRST_LINE_2 + f"{json.dumps(fields, separators=(',', ':'))}\n{''.join(lines)}".encode()
@@ -137,6 +146,14 @@ def parse(path: str, data: bytes | None) -> Listing | None:
         return Listing(dict.fromkeys(filter(None, lines), NO_MARK), None, is_version_1=True)
     entries = (line.partition("\t") for line in lines[1:])
     return Listing({name: mark for name, _, mark in entries if name}, _header_of(lines[0]))
+
+
+def parse_to_rewrite(path: str, data: bytes | None) -> Listing | None:
+    """Like `parse`, but also refuse a later minor version, whose new facts a rewrite would drop."""
+    found = parse(path, data)
+    if found and found.header and (found.header.minor or 0) > _MINOR:
+        raise ListingVersionError(path, f"2.{found.header.minor}")
+    return found
 
 
 def decode(path: str, data: bytes | None) -> frozenset[str] | None:

@@ -1,7 +1,7 @@
 """The senses in which two listings are the same. A value that is no listing, or of a later format, is the same in none.
 
 have_same_names      what a diff asks: the rest of a listing only says when and where it was pushed
-is_only_stamped      what an undo asks of later pushes: they have also kept the group
+is_only_stamped      what an undo asks of later pushes: they have kept the names
 is_rewrite           no push has written it, only trials (`trial_listing`)
 is_only_rewritten    the same, with the proof that the Stats add
 """
@@ -20,11 +20,9 @@ def have_same_names(before: bytes | None, after: bytes | None) -> bool:
 
 
 def is_only_stamped(before: bytes, after: bytes) -> bool:
-    """Return whether the writes between two records of a folder have left a listing 2 with its names and its group."""
-    if not _is_same_folder(before, after) or not have_same_names(before, after):
-        return False
-    old, new = _parse(data_of(before)), _parse(data_of(after))
-    return not listing.is_version_1(data_of(after)) and _header(old).group == _header(new).group
+    """Return whether the writes between two records of a folder have left a listing 2 with its names."""
+    has_same_names = _is_same_folder(before, after) and have_same_names(before, after)
+    return has_same_names and not listing.is_version_1(data_of(after))
 
 
 def is_rewrite(before: bytes | None, after: bytes | None) -> bool:
@@ -67,10 +65,6 @@ def _bound(folder: bytes) -> int | None:
     return found.pushed_zxid(stat_of(folder)) if found and found.marks else None
 
 
-def _header(found: Listing | None) -> Header:
-    return (found and found.header) or Header(0, 0)
-
-
 def _notes(found: Listing) -> tuple[object, ...]:
-    header = _header(found)
-    return header.label, header.time_ms, header.group
+    header = found.header or Header(0, 0)
+    return header.label, header.time_ms

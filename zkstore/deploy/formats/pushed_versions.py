@@ -1,6 +1,6 @@
-"""Which push a subtree's files come from, and in which group its hosts report, as its listings say.
+"""Which push a subtree's files come from, as its listings say.
 
-A push writes its label, its time and its group into each listing that it changes. The group's path includes any chroot.
+A push writes its label and its time into each listing that it changes.
 """
 
 from collections import Counter
@@ -79,15 +79,6 @@ class Listings:
 
     def is_listed_file(self, path: str) -> bool:
         return listing.is_listed_file(self.mark(path), self._znodes[path][0])
-
-    def group_at(self, path: str) -> str | None:
-        """Return the group that the nearest listing at or above `path` names. The znodes must include those above."""
-        for folder in (path, *ancestors(path)):
-            found = self._listings.get(folder)
-            group = found.header.group if found and found.header else None
-            if group and is_path(group):
-                return group
-        return None
 
     def version_at(self, path: str) -> PushedVersion | None:
         """Return the last push in the subtree at `path`, or None if no listing tells.

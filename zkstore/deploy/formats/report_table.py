@@ -185,12 +185,14 @@ class Table(NamedTuple):
         rows: the targets that follow the subtree, a part of it, or a folder above it.
         unrelated: the other targets.
         unreadable_count: how many reports the judge may not read.
+        expected_count: how many should report; see `fleets.expected_count`.
     """
 
     group: str
     rows: list[Row]
     unrelated: list[Row]
     unreadable_count: int = 0
+    expected_count: int = 1
 
     @property
     def head_count(self) -> int:

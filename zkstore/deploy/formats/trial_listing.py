@@ -9,7 +9,7 @@ The rewrite stays even if the trial fails, so it must mean nothing:
 
 from collections.abc import Container, Iterable
 
-from zkstore.deploy.formats import listing
+from zkstore.deploy.formats import fleets, listing
 from zkstore.deploy.formats.listing import Header
 from zkstore.model.stat import Stat
 from zkstore.model.text_paths import ancestors
@@ -34,8 +34,8 @@ def rewritten(path: str, data: bytes | None, stat: Stat) -> bytes | None:
 
     A value that is no listing stays as it is. Raises ListingVersionError.
     """
-    found = listing.parse(path, data)
-    if found is None or not found.marks:
+    found = listing.parse_to_rewrite(path, data)
+    if found is None or not (found.marks or found.header):
         return data
     zxid, old, new = found.pushed_zxid(stat), found.header, Header.after_write(stat)
     if zxid is not None:  # Listing 1 cannot keep a bound, so it becomes listing 2.
@@ -45,3 +45,10 @@ def rewritten(path: str, data: bytes | None, stat: Stat) -> bytes | None:
         # It was copied from another history, and sets would count the folder's version up to it.
         return listing.encode_version_2(found.marks, old._replace(version=listing.NO_VERSION))
     return data
+
+
+def with_first_fleet(path: str, data: bytes | None, stat: Stat, group: str, wait: int) -> bytes | None:
+    """Like `rewritten`, for the write that names a folder's first fleet before its trial. It makes no file push's."""
+    if data and data != listing.encode(()):
+        return fleets.with_fleet(rewritten(path, data, stat), group, wait)
+    return listing.encode_version_2({}, Header.after_write(stat)._replace(zxid=stat.mzxid, group=group, wait=wait))

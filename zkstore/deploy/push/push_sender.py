@@ -14,6 +14,7 @@ from zkstore.client.client import Client
 from zkstore.client.retrying import TRANSIENT_ERRORS
 from zkstore.client.transaction import request_bytes
 from zkstore.deploy.formats import listing
+from zkstore.deploy.formats.fleets import Fleets
 from zkstore.deploy.formats.pushed_versions import Listings, PushedVersion
 from zkstore.deploy.formats.report_table import Subtree
 from zkstore.deploy.formats.trials import Change
@@ -185,7 +186,8 @@ def _plan(push: Push, tree: PushedTree) -> Plan:
 
 
 def _lacks_group(push: Push, tree: PushedTree) -> bool:
-    return push.stamp.names_group and Listings(tree.znodes).group_at(push.top) != push.stamp.group
+    fleet = Fleets(tree.znodes).at(push.top)
+    return push.stamp.names_group and (fleet and fleet.group) != push.stamp.group
 
 
 async def _with_upgrades(client: Client, plan: Plan, pusher: Pusher) -> list[Operation]:

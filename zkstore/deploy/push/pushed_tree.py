@@ -48,7 +48,7 @@ class PushedTree:
         """Return the listing that a znode holds, if any. Raises ListingVersionError, as all methods below do."""
         if path not in self._listings:
             znode = self.znodes.get(path)
-            self._listings[path] = listing.parse(path, znode.data) if znode and self._has_listings else None
+            self._listings[path] = listing.parse_to_rewrite(path, znode.data) if znode and self._has_listings else None
         return self._listings[path]
 
     def mark(self, path: str) -> str | None:
