@@ -3,8 +3,9 @@
 Start with `folder_follower`, which puts the parts together. `znode_tracker` takes each new state of the znodes:
 `contents` decides its files, and `settling` when they are due.
 
-`version_applier` takes the steps on the machine. `programs` runs the checks and the command, `versions` keeps the files
-on disk as `copies`, and `layouts` links to them. `reporter` tells the log and the group.
+`version_applier` takes the steps on the machine, in the order of `applier_states`. `programs` runs the checks and the
+command, `versions` keeps the files on disk as `copies`, and `layouts` links to them. `reporter` tells the log and the
+group.
 
 In a trial, `responder_states` decides, and `trial_responder` acts.
 """

@@ -12,6 +12,7 @@ from anyio.to_thread import run_sync as in_thread
 
 from zkstore.common import file_status
 from zkstore.deploy.follow import programs
+from zkstore.deploy.follow.applier_states import RUNNING, TABLE, Event, State
 from zkstore.deploy.follow.contents import Files, FollowError
 from zkstore.deploy.follow.versions import Versions
 
@@ -41,13 +42,17 @@ class Outcome(NamedTuple):
         return Outcome("; ".join(problems), self.may_pass or later.may_pass)
 
 
+class _WayBack(NamedTuple):
+    """The files from before a turn, or None if the host had none."""
+
+    files: Files | None
+
+
 class Applier:
     """Applies files to `versions`, one step at a time. `say` gets a line for each switch.
 
     Attributes:
         files: the last good copy.
-        killed: why the command of the current version was killed, or "".
-        has_way_back: whether the host is in a turn, and would go back after a restart.
     """
 
     def __init__(self, versions: Versions, programs: Programs, pause_s: float, say: Callable[[str], None]) -> None:
@@ -57,17 +62,18 @@ class Applier:
         self._pause_s = pause_s
         self._pause_ends_s = -math.inf
         self.files: Files | None = None
-        self._files_before_turn: Files | None = None
-        self.has_way_back = False
-        self._is_health_due = True
-        self._is_command_due = True  # An earlier follower may have been killed between a switch and the command.
-        self.killed = ""
+        self._way_back: _WayBack | None = None  # Its note on disk is only for the next follower.
+        self._state = State.COMMAND_DUE
+        self._problem = ""  # why it is KILLED
         self._switched = anyio.Event()
+        self._want_command()
 
     async def adopt(self) -> None:
         """Take the copy that an earlier follower has left for the last good one. If it ended in a turn, go back."""
-        if self._versions.way_back() is not None:
-            await self.go_back()
+        # The earlier one may have switched back, but ended before the command.
+        if self._versions.way_back() is not None and await self._switch_back(None):
+            await self.run_command()
+            await self.drop_way_back()
         with suppress(FollowError, OSError):  # The first attempt tells of these.
             self.files = await in_thread(self._versions.current_files)
         await self.heal()
@@ -118,40 +124,51 @@ class Applier:
     @property
     def is_running_the_files(self) -> bool:
         """Whether the live files have had their command, if they need one."""
-        return not (self._programs.command and (self._is_command_due or self.killed))
+        return self._state in RUNNING
+
+    @property
+    def killed(self) -> str:
+        """Why the command of the live files was killed, or ""."""
+        return self._problem if self._state is State.KILLED else ""
 
     async def run_command(self) -> Outcome:
         """Run the command, if the live files still need it."""
-        if not (self._is_command_due and self._programs.command and self._has_copy()):
+        if self._state is not State.COMMAND_DUE or not self._has_copy():
             return Outcome(self.killed)
-        self.killed = ""
         try:
             await self._run("the command", self._programs.command)
-        except programs.KilledError as error:  # A restart that is too slow would be cut short for ever.
-            self.killed = str(error)
+        except programs.KilledError as error:
+            self._note(Event.COMMAND_KILLED, str(error))
         except FollowError as error:
             return self._failure(error)
+        else:
+            self._note(Event.COMMAND_SUCCEEDED)
         finally:
             self._begin_pause()
-        self._is_command_due = False
         return Outcome(self.killed)
 
     def want_health_check(self) -> None:
-        self._is_health_due = True
+        self._note(Event.HEALTH_WANTED, self._problem)
 
     async def check_health(self) -> Outcome:
         """Run the health check after the pause, unless it has passed since the last switch and command."""
-        if self._programs.health is None or not (self._is_health_due and self.is_running_the_files):
-            return Outcome()
-        if not self._has_copy():
+        if self._programs.health is None or self._state is not State.HEALTH_DUE or not self._has_copy():
             return Outcome()
         await self.pause()
         try:
             await self._run("the health check", ["/bin/sh", "-c", self._programs.health])
         except FollowError as error:
             return self._failure(error)
-        self._is_health_due = False
+        self._note(Event.HEALTH_PASSED)
         return Outcome()
+
+    def _want_command(self) -> None:
+        self._note(Event.SWITCHED)
+        if not self._programs.command:
+            self._note(Event.COMMAND_SUCCEEDED)
+
+    def _note(self, event: Event, problem: str = "") -> None:
+        self._state, self._problem = TABLE[self._state, event], problem
 
     @property
     def is_pausing(self) -> bool:
@@ -163,9 +180,13 @@ class Applier:
 
     def _begin_pause(self) -> None:
         self._pause_ends_s = anyio.current_time() + self._pause_s
-        self._is_health_due = True
 
     # --- the way back -----------------------------------------------------------------------------
+
+    @property
+    def has_way_back(self) -> bool:
+        """Whether the host is in a turn, and would go back after a restart."""
+        return self._way_back is not None
 
     async def keep_way_back(self) -> Outcome:
         """Begin a turn: note on disk that the live files are the ones to go back to."""
@@ -175,34 +196,38 @@ class Applier:
             await in_thread(self._versions.keep_way_back)
         except (FollowError, OSError) as error:
             return self._failure(error)
-        self._files_before_turn, self.has_way_back = self.files, True
+        self._way_back = _WayBack(self.files)
         return Outcome()
 
     async def drop_way_back(self) -> None:
-        self._files_before_turn, self.has_way_back = None, False
+        self._way_back = None
         with suppress(OSError):  # The next update tries again, and tells.
             await in_thread(self._versions.drop_way_back)
 
     async def go_back(self) -> None:
         """Switch to the files from before the turn, and run the command. The next attempt repeats what fails."""
-        versions, before = self._versions, self._files_before_turn
+        assert self._way_back is not None
+        before = self._way_back.files
+        if self.files == before or await self._switch_back(before):
+            await self.run_command()
+            await self.drop_way_back()
+        self._way_back = None
+
+    async def _switch_back(self, before: Files | None) -> bool:
+        """Switch to the version that is noted on disk, or else write `before` again. Return whether that has worked."""
+        await self.pause()
         try:
-            # An earlier follower may have switched back, but ended before the command.
-            if not self.has_way_back or self.files != before:
-                await self.pause()
-                if await in_thread(versions.go_back):
-                    self._note_switch(before)
-                elif before is not None:
-                    await self._switch(before)
-                else:
-                    raise FollowError("somebody has deleted the version from before the trial")
-                self._say(f"switched {versions.folder} back to what it was before the trial")
+            if await in_thread(self._versions.go_back):
+                self._note_switch(before)
+            elif before is not None:
+                await self._switch(before)
+            else:
+                raise FollowError("somebody has deleted the version from before the trial")
         except (FollowError, OSError) as error:
             self._say(f"cannot go back: {self._failure(error).problem}")
-            self.has_way_back = False
-            return
-        await self.run_command()
-        await self.drop_way_back()
+            return False
+        self._say(f"switched {self._versions.folder} back to what it was before the trial")
+        return True
 
     def leave_turn(self) -> None:
         """Switch back at once, as the follower ends. The way back stays, so that the next one runs the command."""
@@ -235,7 +260,7 @@ class Applier:
 
     def _note_switch(self, files: Files | None) -> None:
         self.files = files
-        self._is_command_due = True
+        self._want_command()
         self._begin_pause()
         self._switched.set()
 
