@@ -1,4 +1,4 @@
-"""A folder that the follower of 0.11.0 has written upgrades in place. Its versions had their digest in their names."""
+"""A follower's folder upgrades in place. Versions had their digest in their names in 0.11.0, and links in 0.12.0."""
 
 import subprocess
 import sys
@@ -14,7 +14,8 @@ from tools.bench import programs
 from zkstore.client import connect_blocking
 from zkstore.testing.servers import Server
 
-_RELEASE = "3ff02fdb"
+_WITH_DIGESTS = "3ff02fdb"
+_WITH_HARD_LINKS = "62caa91b"
 
 
 @pytest.mark.heavy
@@ -23,7 +24,7 @@ def test_a_reader_meets_no_gap_and_no_name_keeps_its_digest(
 ) -> None:
     live, home = tmp_path / "live", tmp_path / ".live.zkstore"
     follow = [sys.executable, "-m", "zkstore", "follow", "--server", zk_server.address, "/shop", str(live)]
-    released = programs.environment_for(released_code(_RELEASE))
+    released = programs.environment_for(released_code(_WITH_DIGESTS))
     is_over = Event()
 
     def keep_reading() -> set[str]:
@@ -56,3 +57,43 @@ def test_a_reader_meets_no_gap_and_no_name_keeps_its_digest(
             is_over.set()
         assert {"2", "3"} <= reader.result() <= {"2", "3", "4"}
         assert (live / "sub/password").read_text() == "4"
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize("is_folder", [False, True])
+def test_a_reader_meets_no_gap_while_the_live_files_lose_their_hard_links(
+    zk_server: Server, released_code: Callable[[str], Path], tmp_path: Path, is_folder: bool
+) -> None:
+    live = tmp_path / "live"
+    if is_folder:
+        live.mkdir()
+    follow = [sys.executable, "-m", "zkstore", "follow", "--server", zk_server.address, "/shop", str(live)]
+    released = programs.environment_for(released_code(_WITH_HARD_LINKS))
+    is_over = Event()
+
+    def keep_reading() -> set[str]:
+        seen = set()
+        while not is_over.wait(0.0001):
+            seen.add((live / "crontab").read_text())
+        return seen
+
+    with connect_blocking(zk_server.address) as client, ThreadPoolExecutor() as threads:
+        client.create("/shop/crontab", b"jobs", makepath=True)
+        for name in ("a", "b"):
+            client.create(f"/shop/{name}", bytes(600_000))
+            subprocess.run([*follow, "--once"], env=released, check=True)
+        assert (live / "crontab").stat().st_nlink == 2
+
+        reader = threads.submit(keep_reading)
+        try:
+            with subprocess.Popen([*follow, "--report", "/hosts", "--health", "true", "--", "true"]) as follower:
+                try:
+                    wait_until(lambda: any(tmp_path.rglob("good")))
+                    assert (live / "crontab").stat().st_nlink == 1
+                finally:
+                    follower.terminate()
+            client.set("/shop/a", b"2")
+            subprocess.run([*follow, "--once"], env=released, check=True)  # It ignores the new notes.
+        finally:
+            is_over.set()
+        assert (reader.result(), (live / "a").read_text()) == ({"jobs"}, "2")

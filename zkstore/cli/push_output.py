@@ -62,7 +62,7 @@ def print_outcome(
         _warn(f"everybody may still read {path}, because --acl is only for new znodes")
     if written := [step.path for step in plan.writes if step.path in executables]:
         more = f" and {counted(len(written) - 1, 'other file')}" if written[1:] else ""
-        _warn(f"a znode has no executable bit, so to run {written[0]}{more}, follow with --mode 700")
+        _warn(f"a znode has no executable bit, so to run {written[0]}{more}, add x to follow's --mode")
     applied = [_step_text(push, step) for step in _shown_writes(plan)] if is_applied else []
     remaining = list(_remaining_differences(plan))
     if not plan.writes:

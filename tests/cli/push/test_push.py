@@ -141,7 +141,7 @@ def test_the_longest_path_that_a_follower_takes_is_pushed(push, folder):
 
 def test_an_executable_file_is_pushed_with_a_word_on_its_mode(push, folder):
     (folder / "limit").chmod(0o755)
-    assert "to run /shop/limit, follow with --mode 700" in push("--apply")
+    assert "to run /shop/limit, add x to follow's --mode" in push("--apply")
     assert push("--apply") == "nothing differs\n"
 
 

@@ -11,7 +11,7 @@ import pytest
 from tests.waiting import until
 from zkstore.client import Client
 from zkstore.client.recipes import deploy_target, mirror_sources
-from zkstore.deploy.follow import folder_follower, version_applier, znode_tracker
+from zkstore.deploy.follow import applier_states, folder_follower, probation, version_applier, znode_tracker
 from zkstore.deploy.follow.folder_follower import FolderFollower, Task
 from zkstore.deploy.follow.version_applier import Programs
 from zkstore.deploy.follow.versions import Versions
@@ -25,6 +25,10 @@ def quick_retries(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(folder_follower, "_REFUSED_RETRY_S", 0.02)
     monkeypatch.setattr(deploy_target, "_REFUSED_RETRY_S", 0.02)
     monkeypatch.setattr(version_applier, "_CLEAN_INTERVAL_S_MIN", 0.02)
+    # The tests that count health checks, or let one fail, must not depend on their speed. Others shorten these.
+    for name in ("REPEAT_S", "REPEAT_SOON_S"):
+        monkeypatch.setattr(applier_states, name, 1000)
+    monkeypatch.setattr(probation, "PATIENCE_S", 1000)
     monkeypatch.setattr(mirror_sources, "_ACL_INTERVAL_S", 0.05)
 
 

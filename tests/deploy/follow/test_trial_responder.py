@@ -18,7 +18,9 @@ from tests.client.recipes.mirror_steps import Dialler, run
 from tests.deploy.follow.followers import follower, quick_retries  # noqa: F401
 from tests.waiting import until
 from zkstore.client import Client, connect
-from zkstore.deploy.follow import folder_follower, versions, znode_tracker
+from zkstore.client.recipes.deploy_target import DeployTarget
+from zkstore.deploy.follow import applier_states, folder_follower, probation, versions, znode_tracker
+from zkstore.deploy.formats.pushed_versions import PushedVersion
 from zkstore.deploy.formats.reports import Answer, Report, Verdict
 from zkstore.deploy.formats.trials import Change, TrialStep
 from zkstore.testing.servers import Server
@@ -206,7 +208,9 @@ def test_a_host_says_that_it_was_failing_and_an_offer_can_cure_it(shared: Server
     run(main, "asyncio")
 
 
-def test_outside_a_trial_a_failed_health_check_is_only_reported_and_repeated(shared: Server, tmp_path: Path) -> None:
+def test_a_short_failure_after_an_edit_is_only_reported_and_the_check_is_repeated(
+    shared: Server, tmp_path: Path
+) -> None:
     async def main() -> None:
         async with host_of(shared.address, tmp_path) as host, host.following():
             (tmp_path / "bad-health").touch()
@@ -215,6 +219,55 @@ def test_outside_a_trial_a_failed_health_check_is_only_reported_and_repeated(sha
             (tmp_path / "bad-health").unlink()
             await host.report(lambda report: not report.problem)
             assert (host.has(), host.ran()) == ("2", ["1", "2"])
+
+    run(main, "asyncio")
+
+
+def test_a_host_goes_back_from_a_bad_edit_also_after_a_restart_and_keeps_a_bad_push(
+    address: str, folder: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(probation, "PATIENCE_S", 0.05)
+
+    async def main() -> None:
+        async with host_of(address, folder) as host:
+            async with host.following():
+                await host.writer.set("/t/a", b"bad-health")
+                await host.report(lambda report: "went back" in report.problem)
+            async with host.following():
+                report = await host.report(lambda report: "went back" in report.problem)
+                assert (host.ran(), report.runs) == (["1", "bad-health"] * 2 + ["1"], PushedVersion("one"))
+                async with host.trial({"/t/a": b"bad-command"}) as pusher:
+                    await host.ask(pusher, TrialStep.CHECK)
+                    answer = await host.ask(pusher, TrialStep.SWITCH)
+                    assert (answer.verdict, answer.was_failing) == (Verdict.FAILED, False)
+                assert (await host.is_back())[:2] == ("1", "one")
+                await offering.push(host.writer, "/t", {"a": b"bad-health", "b": b"1"}, "closed")
+                await host.report(lambda report: report.runs and report.runs.label == "closed")
+                count = len(host.ran("health"))
+                await until(lambda: len(host.ran("health")) > count + 10)
+                assert host.ran()[5:] == ["bad-command", "1", "bad-health"]
+
+    run(main, "asyncio")
+
+
+def test_repeated_health_checks_change_no_report_until_they_fail_and_take_back_a_pass(
+    address: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(applier_states, "REPEAT_SOON_S", 0.005)
+
+    async def main() -> None:
+        async with host_of(address, tmp_path) as host, host.following():
+            async with host.trial({"/t/a": b"2"}) as pusher:
+                await host.passes(pusher)
+                notes, count = [], len(host.ran("health"))
+                with monkeypatch.context() as patch:
+                    patch.setattr(DeployTarget, "_set", lambda target, report: notes.append(report != target.report))
+                    await until(lambda: len(host.ran("health")) > count + 10)
+                assert not any(notes)
+                (tmp_path / "bad-health").touch()
+                await host.report(lambda report: report.answer and report.answer.verdict is Verdict.FAILED)
+                (tmp_path / "bad-health").unlink()
+            assert await host.is_back() == ("1", "one", "")
 
     run(main, "asyncio")
 
@@ -441,18 +494,20 @@ def test_a_follower_that_ends_in_a_trial_goes_back_at_its_restart_unless_its_pas
     run(main, "asyncio")
 
 
+@pytest.mark.parametrize("value", ["1", "bad-health"])
 @pytest.mark.parametrize("options", [{}, {"path": "/t/a", "is_file": True}])
-def test_an_idle_follower_sends_no_request_even_while_it_repeats_what_has_failed(
-    shared: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, options: dict[str, Any]
+def test_an_idle_follower_sends_no_request_while_it_repeats_its_health_check(
+    shared: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, options: dict[str, Any], value: str
 ) -> None:
+    monkeypatch.setattr(applier_states, "REPEAT_S", 0.005)
     monkeypatch.setattr(znode_tracker, "HEAL_INTERVAL_S", 0.005)
 
     async def main() -> None:
-        async with host_of(shared.address, tmp_path, b"bad-health") as host, host.following(**options):
+        async with host_of(shared.address, tmp_path, value.encode()) as host, host.following(**options):
             async with host.trial({"/t/a": b"2"}) as pusher:
                 await host.passes(pusher)
             await host.is_back()
-            await until(lambda: host.ran("health")[-3:] == ["bad-health"] * 3)
+            await until(lambda: host.ran("health")[-3:] == [value] * 3)
             sent, request, count = [], host.reader._session.request, len(host.ran("health"))
 
             def counted(opcode: int, *rest: Any, **named: Any) -> Any:

@@ -17,11 +17,6 @@ from zkstore.deploy.follow.versions import Versions
 FILES: Files = {b"d": None, b"d/a": b"1"}
 
 
-@pytest.fixture
-def always_linking(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(copies, "_COPIED_NAMES_MAX", 0)
-
-
 def names_in(folder: Path) -> list[str]:
     return sorted(path.name for path in folder.iterdir())
 
@@ -40,14 +35,13 @@ def test_a_reader_that_has_opened_the_folder_keeps_its_version(tmp_path: Path) -
         assert not versions.folder.readlink().is_absolute()
 
 
-@pytest.mark.usefixtures("always_linking")
 def test_all_of_a_version_is_synced_before_the_link_points_to_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     link, synced = tmp_path / "live", []
     for module, name in ((versions_, "sync_file"), (versions_, "sync_directory"), (layouts, "sync_directory")):
         monkeypatch.setattr(module, name, lambda path: synced.append((path.name, link.exists())))
-    with Versions(link, 0o600) as versions:
+    with Versions(link, 0o600, has_hard_links=True) as versions:
         before = ["new", "d", "a", f"{switch(versions, FILES).name}.digest", ".live.zkstore"]
         assert synced == [*((name, False) for name in before), (tmp_path.name, True)]
         synced.clear()
@@ -204,25 +198,55 @@ def test_just_the_readers_of_a_version_can_read_its_digest(tmp_path: Path) -> No
     for mode in (0o600, 0o750, 0o666, 0o400):
         with Versions(tmp_path / "live", mode) as versions:
             made.append(switch(versions, FILES))
-            versions.write_runs(b"%d" % mode)
+            versions.write_note("runs", b"%d" % mode)
         runs_modes.append(stat.S_IMODE((made[-1].parent / "runs").stat().st_mode))
     assert len({copies.digest(FILES), *(each.name.rpartition("-")[2] for each in made)}) == 5
     digest_modes = [stat.S_IMODE(each.with_suffix(".digest").stat().st_mode) for each in made]
     assert digest_modes == runs_modes == [0o600, 0o640, 0o644, 0o600]
 
 
-@pytest.mark.parametrize(("count", "size", "links"), [(100, 10_000, 1), (101, 1, 2), (1, 1_000_001, 2)])
-def test_only_the_files_of_a_large_folder_get_hard_links(tmp_path: Path, count: int, size: int, links: int) -> None:
-    files: Files = {b"%d" % number: b"x" * size for number in range(count)}
-    with Versions(tmp_path / "live", 0o600) as versions:
+@pytest.mark.parametrize(("has_hard_links", "links"), [(False, 1), (True, 2)])
+def test_even_a_large_folder_gets_hard_links_only_on_request(tmp_path: Path, has_hard_links: bool, links: int) -> None:
+    files: Files = {b"%d" % number: b"x" * 10_000 for number in range(101)}
+    with Versions(tmp_path / "live", 0o600, has_hard_links=has_hard_links) as versions:
         switch(versions, files)
         assert {path.stat().st_nlink for path in switch(versions, files).iterdir()} == {links}
+        assert not versions.has_unwanted_links()
+    with Versions(tmp_path / "live", 0o600) as versions:
+        assert versions.has_unwanted_links() == has_hard_links
 
 
-@pytest.mark.usefixtures("always_linking")
+def test_a_version_that_cannot_be_deleted_stops_no_other_and_goes_later_although_it_is_half_gone(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    said: list[str] = []
+    delete = copies.delete
+
+    def refuse_rename(*_: object) -> None:  # as overlayfs does for a folder of the image
+        raise OSError(errno.EXDEV, os.strerror(errno.EXDEV))
+
+    def delete_half(top: Path) -> None:
+        if top == made[0]:
+            (top / "d/a").unlink(missing_ok=True)
+            raise OSError(errno.EBUSY, os.strerror(errno.EBUSY))
+        delete(top)
+
+    monkeypatch.setattr(versions_, "_KEEP_NS", 0)
+    with Versions(tmp_path / "live", 0o600) as versions, monkeypatch.context() as patch:
+        made = [switch(versions, FILES) for _ in range(4)]
+        patch.setattr(os, "rename", refuse_rename)
+        patch.setattr(copies, "delete", delete_half)
+        for _ in range(2):
+            versions.clean(said.append)
+        assert ([each.exists() for each in made], len(said)) == ([True, False, True, True], 1)
+    with Versions(tmp_path / "live", 0o600) as versions:
+        versions.clean(said.append)
+    assert names_in(made[0].parent) == [each.name + end for each in made[2:] for end in ("", ".digest")]
+
+
 def test_a_version_shares_only_files_that_are_just_as_it_would_write_them(tmp_path: Path) -> None:
     files: Files = dict.fromkeys([b"same", b"pushed", b"edited", b"opened", b"unsynced", b"link", b"pipe"], b"1")
-    with Versions(tmp_path / "live", 0o600) as versions:
+    with Versions(tmp_path / "live", 0o600, has_hard_links=True) as versions:
         old = switch(versions, files)
         (old / "edited").write_text("2")
         os.utime(old / "edited", (0, 0))
@@ -240,32 +264,29 @@ def test_a_version_shares_only_files_that_are_just_as_it_would_write_them(tmp_pa
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a file away")
-@pytest.mark.usefixtures("always_linking")
 def test_a_file_with_another_owner_or_group_is_not_shared(tmp_path: Path) -> None:
     files: Files = {b"a": b"1", b"b": b"1"}
-    with Versions(tmp_path / "live", 0o640) as versions:
+    with Versions(tmp_path / "live", 0o640, has_hard_links=True) as versions:
         old = switch(versions, files)
         os.chown(old / "a", 61_000, -1)
         os.chown(old / "b", -1, 61_000)
         assert [path.stat().st_nlink for path in switch(versions, files).iterdir()] == [1, 1]
 
 
-@pytest.mark.usefixtures("always_linking")
 def test_a_file_system_without_hard_links_gets_copies(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse(*_: object) -> None:
         raise OSError(errno.EPERM, os.strerror(errno.EPERM))
 
     monkeypatch.setattr(os, "link", refuse)
-    with Versions(tmp_path / "live", 0o600) as versions:
+    with Versions(tmp_path / "live", 0o600, has_hard_links=True) as versions:
         assert [copies.read(switch(versions, FILES)) for _ in range(2)] == [FILES, FILES]
 
 
-@pytest.mark.usefixtures("always_linking")
 def test_an_edit_of_a_shared_file_is_kept_but_reaches_no_later_version(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(versions_, "_KEEP_NS", 0)
-    with Versions(tmp_path / "live", 0o600) as versions:
+    with Versions(tmp_path / "live", 0o600, has_hard_links=True) as versions:
         switch(versions, FILES)
         edited = switch(versions, FILES | {b"b": b""})
         (edited / "d/a").write_text("mine")
@@ -296,13 +317,13 @@ def test_a_version_that_stays_loses_the_digest_in_its_name(tmp_path: Path, monke
 
 
 @pytest.mark.skipif(not hasattr(os, "O_PATH"), reason="only Linux can hold a link open")
-@pytest.mark.parametrize("size", [1, 1_000_000], ids=["copied", "linked"])
+@pytest.mark.parametrize("has_hard_links", [False, True], ids=["copied", "linked"])
 def test_an_empty_folder_gets_a_link_for_each_name_which_is_renewed_when_its_files_change(
-    tmp_path: Path, size: int
+    tmp_path: Path, has_hard_links: bool
 ) -> None:
     (tmp_path / "lost+found").mkdir()
-    files: Files = {b"same": b"1" * size, b"set": b"1", b"d": None, b"d/a": b"1", b"e": None, b"e/a": b"1"}
-    with Versions(tmp_path, 0o600) as versions:
+    files: Files = {b"same": b"1", b"set": b"1", b"d": None, b"d/a": b"1", b"e": None, b"e/a": b"1"}
+    with Versions(tmp_path, 0o600, has_hard_links=has_hard_links) as versions:
         switch(versions, files | {b"gone": b"1", b"e/gone": b"1"})
         before = {name: os.open(tmp_path / name, os.O_PATH | os.O_NOFOLLOW) for name in ("d", "e", "same", "set")}
         files |= {b"set": b"2", b"..added": b"2"}

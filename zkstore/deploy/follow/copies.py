@@ -11,13 +11,10 @@ import stat
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from zkstore.deploy.follow.contents import Files
 from zkstore.storage.durable_files import owner_only_opener
-
-_COPIED_NAMES_MAX: Final = 100
-_COPIED_BYTES_MAX: Final = 1_000_000
 
 
 class Source(NamedTuple):
@@ -25,14 +22,6 @@ class Source(NamedTuple):
 
     top: Path
     synced_ns: int
-
-
-def is_worth_linking(files: Files) -> bool:
-    """Return whether a copy is so large that it should share its unchanged files with the last one.
-
-    Hard links have a price. cron ignores a file that has one, and an editor then changes the old version too.
-    """
-    return len(files) > _COPIED_NAMES_MAX or sum(len(data or b"") for data in files.values()) > _COPIED_BYTES_MAX
 
 
 def folder_mode(file_mode: int) -> int:
@@ -107,6 +96,11 @@ def read(top: Path) -> Files | None:
     except FileNotFoundError, PermissionError:
         return None
     return files
+
+
+def has_hard_links(top: Path) -> bool:
+    files = (entry for _, entry in _walk(top) if entry.is_file(follow_symlinks=False))
+    return any(file.stat().st_nlink > 1 for file in files)
 
 
 def differing_names(old: Path, new: Path) -> set[str]:

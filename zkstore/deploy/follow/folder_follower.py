@@ -11,6 +11,7 @@ import anyio
 from zkstore.client import Client, internals
 from zkstore.client.recipes.mirror import Mirror
 from zkstore.client.recipes.protected import in_any_session, retry
+from zkstore.deploy.follow.probation import Probation
 from zkstore.deploy.follow.reporter import Reporter
 from zkstore.deploy.follow.version_applier import Applier, Programs
 from zkstore.deploy.follow.versions import Versions
@@ -54,7 +55,7 @@ class FolderFollower:
         """Apply the current state. Return the problem, or "" after a success."""
         await self._applier.adopt()
         async with self._mirror() as mirror:
-            tracker = self._tracker_of(mirror)
+            tracker = self._tracker_of(mirror, None)
             await mirror.sync()
             _, problem = await tracker.attempt()
         await self._applier.clean()
@@ -63,12 +64,19 @@ class FolderFollower:
     async def follow(self) -> None:
         """Apply each new state until cancelled. Raises ZkStoreError only if the client ends, as at a rejected login."""
         await self._applier.adopt()
+        await self._applier.inherit_command()
         await self._reporter.adopt()
+        probation = None
+        if self._target is not None and self._task.programs.health is not None:
+            probation = Probation(await self._reporter.read_good(), is_file=self._task.is_file)
         async with anyio.create_task_group() as tasks, AsyncExitStack() as stack:
             tasks.start_soon(self._applier.keep_clean)
             if self._target is not None:
                 tasks.start_soon(self._target.run)
-            tracker = self._tracker_of(await while_healing(lambda: self._open_mirror(stack), self._applier.heal))
+            mirror = await while_healing(lambda: self._open_mirror(stack), self._applier.heal)
+            tracker = self._tracker_of(mirror, probation)
+            if probation is not None:
+                tasks.start_soon(self._applier.keep_checking, tracker.wake)
             if self._target is not None:
                 await TrialResponder(
                     self._client, self._target, tracker, self._applier, self._reporter, self._say
@@ -83,8 +91,10 @@ class FolderFollower:
             return internals.mirror_down_to(self._client, self._task.path, 0)
         return self._client.mirror(self._task.path)
 
-    def _tracker_of(self, mirror: Mirror) -> Tracker:
-        return Tracker(mirror, self._applier, self._reporter, self._say, is_file=self._task.is_file)
+    def _tracker_of(self, mirror: Mirror, probation: Probation | None) -> Tracker:
+        return Tracker(
+            mirror, self._applier, self._reporter, self._say, is_file=self._task.is_file, probation=probation
+        )
 
     async def _open_mirror(self, stack: AsyncExitStack) -> Mirror:
         client = self._client

@@ -20,13 +20,23 @@ class KilledError(FollowError):
 
 
 async def run(
-    what: str, command: Sequence[str], *, folder: Path | None = None, limit_s: float, say: Callable[[str], None]
+    what: str,
+    command: Sequence[str],
+    *,
+    folder: Path | None = None,
+    limit_s: float,
+    say: Callable[[str], None] | None,
+    is_quiet: bool = False,
 ) -> None:
-    """Run a program with this process's output. Raises FollowError, which never quotes that: it may hold secrets."""
+    """Run a program with this process's output, or none. `say` hears if it is slow.
+
+    Raises FollowError, which never quotes the output: it may hold secrets.
+    """
+    output = DEVNULL if is_quiet else None
     variables = None if folder is None else os.environ | {"PWD": str(folder)}
     try:
         process = await anyio.open_process(
-            command, stdin=DEVNULL, stdout=None, stderr=None, cwd=folder, env=variables, start_new_session=True
+            command, stdin=DEVNULL, stdout=output, stderr=output, cwd=folder, env=variables, start_new_session=True
         )
     except OSError as error:
         raise FollowError(f"{what} cannot be run: {command[0]}: {error.strerror}") from None
@@ -35,7 +45,7 @@ async def run(
             with anyio.fail_after(limit_s):
                 with anyio.move_on_after(_SLOW_S) as slow:
                     await process.wait()
-                if slow.cancelled_caught:
+                if slow.cancelled_caught and say:
                     say(f"{what} has run for {_SLOW_S:g} s; newer states wait until it ends, at most {limit_s:g} s")
                 status = await process.wait()
         except TimeoutError:

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
+from typing import Final
 lazy import json
 
 from anyio.to_thread import run_sync as in_thread
 
 from zkstore.client.recipes.readings import Reading
+from zkstore.deploy.follow import notes
 from zkstore.deploy.follow.contents import FollowError
+from zkstore.deploy.follow.probation import Release
 from zkstore.deploy.follow.version_applier import Applier
 from zkstore.deploy.follow.versions import Versions
 from zkstore.errors import StorageError
@@ -17,6 +20,8 @@ lazy from zkstore.client.recipes.deploy_target import DeployTarget
 lazy from zkstore.deploy.formats.json_values import fields_of
 lazy from zkstore.deploy.formats.pushed_versions import PushedVersion
 lazy from zkstore.deploy.formats.reports import newest_zxid
+
+WENT_BACK: Final = "it went back to its last good files, because after an edit"
 
 
 class Reporter:
@@ -57,8 +62,16 @@ class Reporter:
     def _log(self, problem: str) -> None:
         if problem != self._problem:
             self._problem = problem
-            outlook = "it runs again after the next switch" if problem == self._applier.killed else "still trying"
-            self._say(f"{problem}; {outlook}" if problem else f"{self._versions.folder} is current again")
+            self._say(
+                f"{problem}; {self._outlook(problem)}" if problem else f"{self._versions.folder} is current again"
+            )
+
+    def _outlook(self, problem: str) -> str:
+        if problem == self._applier.killed:
+            return "it runs again after the next switch"
+        if problem.startswith(WENT_BACK):
+            return "it tries again when the files change, or a push comes"
+        return "still trying"
 
     # --- the version that the host runs -----------------------------------------------------------
 
@@ -74,7 +87,7 @@ class Reporter:
         """Report the version that an earlier follower has run. If this one refuses PATH, nothing else tells."""
         if self._target is not None:
             with suppress(FollowError, OSError):
-                fields = fields_of(await in_thread(self._versions.read_runs))
+                fields = fields_of(await in_thread(self._versions.read_note, "runs"))
                 self._target.note_runs(runs := PushedVersion.from_json(fields.get("runs")))
                 if fields.get("digest") == self._versions.current_digest():
                     self.pushed = runs
@@ -87,4 +100,22 @@ class Reporter:
         if not self._applier.has_way_back:  # After a restart, the host would run the files from before its turn.
             with suppress(FollowError, OSError, StorageError):  # The next switch tells of a full or broken disk.
                 fields = {"digest": self._versions.current_digest(), "runs": self.pushed and self.pushed.to_json()}
-                await in_thread(self._versions.write_runs, json.dumps(fields).encode())
+                await in_thread(self._versions.write_note, "runs", json.dumps(fields).encode())
+
+    # --- the last good version --------------------------------------------------------------------
+
+    async def read_good(self) -> Release | None:
+        """Return what an earlier follower was last well on, if that version is still there."""
+        with suppress(OSError):
+            note = notes.Good.decode(await in_thread(self._versions.read_note, "good"))
+            if note and (files := await in_thread(self._versions.files_of, note.name)):
+                return Release(files, note.pushed)
+        return None
+
+    async def note_good(self, good: Release | None) -> None:
+        """Keep on disk what the host may go back to. If that is not live, it was noted when it was."""
+        with suppress(FollowError, OSError, StorageError):  # The next switch tells of a full or broken disk.
+            if good is None:
+                await in_thread(self._versions.delete_note, "good")
+            elif good.files == self._applier.files and (current := self._versions.current()):
+                await in_thread(self._versions.write_note, "good", notes.Good(current.name, good.pushed).encode())

@@ -16,7 +16,7 @@ class State(Enum):
 
 class Event(Enum):
     # These wake a follower that is idle.
-    ATTEMPT_DUE = auto()  # PATH has changed, the copy has vanished, or it is time to repeat what has failed.
+    ATTEMPT_DUE = auto()  # PATH has changed, the copy has vanished, the health has changed, or a retry is due.
     CHECK_TURN = auto()
     SWITCH_TURN = auto()
     TURN_GONE = auto()  # It is deleted, or belongs to another trial.

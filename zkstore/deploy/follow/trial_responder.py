@@ -10,7 +10,7 @@ from zkstore.client import Client
 from zkstore.client.recipes.deploy_target import AbstainError, ClosedOfferError, DeployTarget, Offer, OwnTurn
 from zkstore.client.session_lease import SessionLease
 from zkstore.deploy.follow.contents import Offered
-from zkstore.deploy.follow.reporter import Reporter
+from zkstore.deploy.follow.reporter import WENT_BACK, Reporter
 from zkstore.deploy.follow.responder_states import TABLE, Action, Event, State
 from zkstore.deploy.follow.version_applier import Applier
 from zkstore.deploy.follow.znode_tracker import Tracker
@@ -58,6 +58,7 @@ class TrialResponder:
         try:
             while True:
                 state, action = TABLE[state, result or await self._next_event()]
+                self._applier.is_in_trial = state not in (State.FOLLOWING, State.RETURNING)
                 result = await self._act(action)
         finally:
             self._applier.leave_turn()
@@ -134,7 +135,7 @@ class TrialResponder:
             return Event.NOT_PASSED
         await self._tracker.sync()
         self._applier.want_health_check()
-        trial.was_failing = bool(await self._tracker.apply_path())
+        trial.was_failing = _is_failure(await self._tracker.apply_path())
         return self._judge(trial, await self._tracker.check(_offered(offer)))
 
     async def _try_offer(self, trial: _JoinedTrial) -> Event:
@@ -191,7 +192,7 @@ class TrialResponder:
         try:
             trial.offer = trial.offer or await self._tracker.while_healing(lambda: self._target.read_offer(trial.turn))
         except* ClosedOfferError as errors:  # One unreadable file would make it refuse all of PATH.
-            trial.was_failing = bool(self._target.report.problem)
+            trial.was_failing = _is_failure(self._target.report.problem)
             self._answer(trial, Verdict.FAILED, str(errors.exceptions[0]))
         except* AbstainError as errors:
             self._answer(trial, Verdict.ABSTAINS, str(errors.exceptions[0]))
@@ -206,6 +207,11 @@ class TrialResponder:
         if reason and not (before and before.reason == reason):
             self._say(f"{'takes no part in' if verdict is Verdict.ABSTAINS else 'does not pass'} the trial: {reason}")
         self._target.answer(trial.turn, verdict, reason, was_failing=trial.was_failing)
+
+
+def _is_failure(problem: str) -> bool:
+    """A host that went back from an edit is well. If the trial excused it, the push would take it down."""
+    return bool(problem) and not problem.startswith(WENT_BACK)
 
 
 def _offered(offer: Offer) -> Offered:

@@ -11,10 +11,11 @@ import anyio
 from anyio.to_thread import run_sync as in_thread
 
 from zkstore.common import file_status
-from zkstore.deploy.follow import programs
-from zkstore.deploy.follow.applier_states import RUNNING, TABLE, Event, State
+from zkstore.deploy.follow import notes, programs
+from zkstore.deploy.follow.applier_states import RUNNING, TABLE, Event, State, repeat_after_s
 from zkstore.deploy.follow.contents import Files, FollowError
 from zkstore.deploy.follow.versions import Versions
+from zkstore.errors import StorageError
 
 KILL_AFTER_S: Final = 300
 
@@ -53,6 +54,7 @@ class Applier:
 
     Attributes:
         files: the last good copy.
+        is_in_trial: whether the host is in a trial, in which the health check is repeated more often.
     """
 
     def __init__(self, versions: Versions, programs: Programs, pause_s: float, say: Callable[[str], None]) -> None:
@@ -62,9 +64,11 @@ class Applier:
         self._pause_s = pause_s
         self._pause_ends_s = -math.inf
         self.files: Files | None = None
+        self.is_in_trial = False
         self._way_back: _WayBack | None = None  # Its note on disk is only for the next follower.
         self._state = State.COMMAND_DUE
-        self._problem = ""  # why it is KILLED
+        self._problem = ""  # why it is KILLED or SICK
+        self._repetition: anyio.CancelScope | None = None
         self._switched = anyio.Event()
         self._want_command()
 
@@ -76,15 +80,19 @@ class Applier:
             await self.drop_way_back()
         with suppress(FollowError, OSError):  # The first attempt tells of these.
             self.files = await in_thread(self._versions.current_files)
+            if self.files is not None and await in_thread(self._versions.has_unwanted_links):
+                await self._switch(self.files)
+                self._say(f"switched {self._versions.folder} to a copy without hard links")
         await self.heal()
 
-    async def update(self, files: Files, name: str) -> Outcome:
+    async def update(self, files: Files, name: str, *, is_checked: bool = False) -> Outcome:
         """Check the files of a state, and switch to them, unless they are live already."""
         try:
             if await in_thread(partial(self._versions.is_current, files, is_verified=files is self.files)):
                 self.files = files
             else:
-                await self._check(files)
+                if not is_checked:
+                    await self._check(files)
                 await self._switch(files)
                 self._say(f"switched {self._versions.folder} to {name}")
             if not self.has_way_back:  # A failure may have left one behind, and a restart must not take it.
@@ -131,10 +139,29 @@ class Applier:
         """Why the command of the live files was killed, or ""."""
         return self._problem if self._state is State.KILLED else ""
 
+    async def inherit_command(self) -> None:
+        """After `adopt`, spare a healthy service the command, if an earlier follower has run it for the live files."""
+        if self._state is State.COMMAND_DUE and self._programs.health is not None and self.files is not None:
+            with suppress(FollowError, OSError):
+                if notes.Ran.decode(await in_thread(self._versions.read_note, "ran")) == self._ran():
+                    self._note(Event.RUN_FOUND)
+
+    def _ran(self) -> notes.Ran:
+        current = self._versions.current()
+        return notes.Ran(current.name if current else "", notes.run_digest(self._programs.command))
+
     async def run_command(self) -> Outcome:
         """Run the command, if the live files still need it."""
+        if self._state is State.INHERITED and self._has_copy():
+            if problem := await self._run_health_check(self._say):
+                self._say(f"the command runs again, because {problem}")
+            else:
+                self._say(f"the command has run for {self._versions.folder} already, and the service is well")
+            self._note_health(problem)
         if self._state is not State.COMMAND_DUE or not self._has_copy():
             return Outcome(self.killed)
+        with suppress(OSError):  # This run may fail, or be cut short.
+            self._versions.delete_note("ran")
         try:
             await self._run("the command", self._programs.command)
         except programs.KilledError as error:
@@ -143,6 +170,8 @@ class Applier:
             return self._failure(error)
         else:
             self._note(Event.COMMAND_SUCCEEDED)
+            with suppress(FollowError, OSError, StorageError):  # Without the note, the next follower runs it again.
+                await in_thread(self._versions.write_note, "ran", self._ran().encode())
         finally:
             self._begin_pause()
         return Outcome(self.killed)
@@ -151,16 +180,46 @@ class Applier:
         self._note(Event.HEALTH_WANTED, self._problem)
 
     async def check_health(self) -> Outcome:
-        """Run the health check after the pause, unless it has passed since the last switch and command."""
+        """Run the health check after the pause. Once it has passed, return what its repetitions have found."""
+        if self._state is State.SICK:
+            return Outcome(self._problem)
         if self._programs.health is None or self._state is not State.HEALTH_DUE or not self._has_copy():
             return Outcome()
         await self.pause()
+        problem = await self._run_health_check(self._say)
+        self._note_health(problem)
+        return Outcome(problem, may_pass=bool(problem))
+
+    async def keep_checking(self, on_news: Callable[[], None]) -> None:
+        """Repeat a health check that has passed, until cancelled. Call `on_news` when `check_health` has a new result.
+
+        This delays nothing, since any other event cuts a repetition short.
+        """
+        while True:
+            with anyio.CancelScope() as self._repetition:
+                state = self._state
+                await anyio.sleep(repeat_after_s(state, is_in_trial=self.is_in_trial) or math.inf)
+                # The log needs the output of the one failure that counts.
+                problem = await self._run_health_check(None, is_quiet=state is not State.SUSPECT)
+            if not self._repetition.cancel_called:
+                self._note_health(problem)
+                if (state is State.SICK) != (self._state is State.SICK):
+                    on_news()
+
+    async def _run_health_check(self, say: Callable[[str], None] | None, *, is_quiet: bool = False) -> str:
+        """Return the problem, or "" if it passes."""
+        assert self._programs.health is not None
+        line = ["/bin/sh", "-c", self._programs.health]
         try:
-            await self._run("the health check", ["/bin/sh", "-c", self._programs.health])
+            await programs.run(
+                "the health check", line, limit_s=self._programs.kill_after_s, say=say, is_quiet=is_quiet
+            )
         except FollowError as error:
-            return self._failure(error)
-        self._note(Event.HEALTH_PASSED)
-        return Outcome()
+            return str(error)
+        return ""
+
+    def _note_health(self, problem: str) -> None:
+        self._note(Event.HEALTH_FAILED if problem else Event.HEALTH_PASSED, problem)
 
     def _want_command(self) -> None:
         self._note(Event.SWITCHED)
@@ -169,6 +228,8 @@ class Applier:
 
     def _note(self, event: Event, problem: str = "") -> None:
         self._state, self._problem = TABLE[self._state, event], problem
+        if self._repetition is not None:
+            self._repetition.cancel()
 
     @property
     def is_pausing(self) -> bool:

@@ -3,15 +3,16 @@
     .live.zkstore/             the running follower holds an flock on it
       TIME-MODE-RANDOM/        a version: when it was made in ns, and the mode of its files
       TIME-MODE-RANDOM.digest  a hash of its names and bytes, which only the readers of its files may read
+      TIME-MODE-RANDOM.deleted says that the version is being deleted
       back -> VERSION          in a trial's turn, the version to go back to; `nothing` if there was none
-      runs                     with `--report`, the label and the digest that the host runs; it has that digest's mode
+      runs                     with `--report`, the label and the digest that the host runs
+      ran, good                the `notes` on the command and on the last good version
       check/                   a copy for the check, which shares no file with a version, and is never synced
       new/                     the next version, while it is written
-      old/                     a version that is being deleted
 
-A version is complete and durable before it gets its name, and loses that name before its first file goes. So one that
-does not match its digest was changed by somebody else, and is never deleted. Large versions share their equal files by
-hard links, so an edit in place changes each version that has the file, but none that is made afterwards.
+A version is complete and durable before it gets its name, and is marked before its first file goes. So an unmarked one
+that does not match its digest was changed by somebody else, and is never deleted. With `--hard-links`, versions share
+their equal files, so an edit in place changes each version that has the file, but none that is made afterwards.
 
 Until 0.11.0, the digest stood in the place of RANDOM, where every user could read it from the link. Such a version
 has no `.digest`.
@@ -27,7 +28,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from itertools import batched, pairwise
 from pathlib import Path
-from typing import Final, Self
+from typing import Final, Literal, Self
 
 from zkstore.common import file_status
 from zkstore.deploy.follow import copies
@@ -38,15 +39,19 @@ from zkstore.storage.durable_files import owner_only_opener, replace_file, sync_
 _KEEP_NS: Final = 10 * 10**9  # A program may still be reading a version for this long after a switch.
 _VERSION: Final = re.compile(r"[0-9]+-[0-7]{3}-[0-9a-f]{32}")
 _DIGEST: Final = ".digest"
+_DELETED: Final = ".deleted"
 _NOTHING: Final = "nothing"
 _SYNC_THREADS_MAX: Final = 16
 _SYNCS_PER_TASK: Final = 16
+
+type Note = Literal["runs", "ran", "good"]
 
 
 class Versions:
     """The versions behind DIR, which is `folder`. Entering takes the lock. Methods raise FollowError or OSError."""
 
-    def __init__(self, folder: Path, mode: int) -> None:
+    def __init__(self, folder: Path, mode: int, *, has_hard_links: bool = False) -> None:
+        self._has_hard_links = has_hard_links
         self._layout = layout_of(folder)
         self.folder = self._layout.folder
         self._home = self._layout.home
@@ -54,6 +59,7 @@ class Versions:
         self._previous: Path | None = None
         self._left_ns: dict[Path, int] = {}  # when the links left each version
         self._changed: set[Path] = set()  # the old versions that somebody has changed
+        self._stuck: set[Path] = set()  # those that it could not delete, and has said so
         self._lock = -1
 
     def __enter__(self) -> Self:
@@ -115,6 +121,15 @@ class Versions:
         current = self.current()
         return None if current is None else _intact_files(current)
 
+    def files_of(self, name: str) -> Files | None:
+        """Return the files of the version with this name, unless it is gone, or somebody has changed it."""
+        return _intact_files(self._home / name) if _VERSION.fullmatch(name) else None
+
+    def has_unwanted_links(self) -> bool:
+        """Return whether the current version has hard links, although plain copies are wanted. cron ignores those."""
+        current = self.current()
+        return current is not None and not self._has_hard_links and copies.has_hard_links(current)
+
     def current_digest(self) -> str | None:
         current = self.current()
         return None if current is None else _digest_of(current)
@@ -165,7 +180,7 @@ class Versions:
         staged = self._home / "new"
         copies.delete(staged)
         try:
-            source = copies.Source(current, _time_ns(current)) if current and copies.is_worth_linking(files) else None
+            source = copies.Source(current, _time_ns(current)) if current and self._has_hard_links else None
             unsynced = copies.write(staged, files, self._mode, source)
             # A file system commits the syncs that wait at the same time together. A few files need only one thread.
             with ThreadPoolExecutor(_SYNC_THREADS_MAX) as threads:
@@ -180,6 +195,7 @@ class Versions:
         previous = self.current()
         self._layout.check_room({each.name for each in version.iterdir()})
         self._previous = previous
+        self.delete_note("ran")  # The service may load other files before the links return to that version.
         self._layout.point_to(version)
         if previous is not None:
             self._left_ns[previous] = time.time_ns()
@@ -206,7 +222,7 @@ class Versions:
             _digest_file(version).unlink(missing_ok=True)
             raise
 
-    # --- the way back, and the label --------------------------------------------------------------
+    # --- the way back, and the notes --------------------------------------------------------------
 
     def way_back(self) -> Path | None:
         """Return the target of the way back, which need not exist, or None without one."""
@@ -240,15 +256,21 @@ class Versions:
             return False
         return True
 
-    def read_runs(self) -> bytes:
+    def read_note(self, name: Note) -> bytes:
         with suppress(FileNotFoundError):
-            return (self._home / "runs").read_bytes()
+            return (self._home / name).read_bytes()
         return b""
 
-    def write_runs(self, content: bytes) -> None:
-        if self._has_lock() and content != self.read_runs():
+    def write_note(self, name: Note, content: bytes) -> None:
+        """Write a note. The readers of the files may read `runs`, but no other. Raises StorageError too."""
+        if self._has_lock() and content != self.read_note(name):
             current = self.current()
-            replace_file(self._home / "runs", content, like=current and _digest_file(current))
+            like = _digest_file(current) if current and name == "runs" else None
+            replace_file(self._home / name, content, like=like)
+
+    def delete_note(self, name: Note) -> None:
+        if self._has_lock() and file_status.exists(self._home / name):
+            (self._home / name).unlink()
 
     # --- old versions -----------------------------------------------------------------------------
 
@@ -259,8 +281,9 @@ class Versions:
         versions = self._all()
         in_use = self.way_back(), self.current()  # In this order, a host that goes back meanwhile loses nothing.
         kept = {self._previous, *versions[-2:], *self._changed}
-        copies.delete(self._home / "old")
-        self._delete_stray_digests(versions)
+        with suppress(OSError):
+            copies.delete(self._home / "old")  # Until 0.12.0, a version had this name while it was deleted.
+        self._delete_strays(versions)
         for version, successor in pairwise(versions):
             if version in in_use or (version in kept and file_status.exists(_digest_file(version))):
                 continue
@@ -268,16 +291,29 @@ class Versions:
             if (left_ns := unused_ns + _KEEP_NS - time.time_ns()) > 0:
                 return left_ns / 1e9
             self._left_ns.pop(version, None)
-            if version in kept:
-                self._hide_digest(version)
-            elif _intact_files(version) is not None:
-                copies.delete(version.rename(self._home / "old"))
-                _digest_file(version).unlink(missing_ok=True)
-            else:
-                changed = self._hide_digest(version)
-                self._changed.add(changed)
-                say(f"the old version {changed} stays, because somebody has changed it; delete it when you are done")
+            try:
+                if version in kept:
+                    self._hide_digest(version)
+                else:
+                    self._delete_unless_changed(version, say)
+            except OSError as error:  # The others must still go, since they may hold old secrets.
+                if version not in self._stuck:
+                    say(f"the old version {version} stays for now: {error.strerror or error}")
+                self._stuck.add(version)
         return None
+
+    def _delete_unless_changed(self, version: Path, say: Callable[[str], None]) -> None:
+        """Delete a version in place, because overlayfs cannot rename a folder that comes from a container's image."""
+        mark = version.with_suffix(_DELETED)
+        if file_status.exists(mark) or _intact_files(version) is not None:
+            mark.touch()
+            copies.delete(version)
+            _digest_file(version).unlink(missing_ok=True)
+            mark.unlink()
+        else:
+            changed = self._hide_digest(version)
+            self._changed.add(changed)
+            say(f"the old version {changed} stays, because somebody has changed it; delete it when you are done")
 
     def _hide_digest(self, version: Path) -> Path:
         """Rename a version that stays, if its name holds its digest. A program that has it open keeps its files."""
@@ -289,9 +325,9 @@ class Versions:
             self._previous = renamed
         return renamed
 
-    def _delete_stray_digests(self, versions: list[Path]) -> None:
-        """Delete the digests of versions that are gone. One that is newer than all may be getting its version now."""
-        for file in self._home.glob(f"*{_DIGEST}"):
+    def _delete_strays(self, versions: list[Path]) -> None:
+        """Delete the digests and marks of versions that are gone. One newer than all may be getting its name."""
+        for file in [*self._home.glob(f"*{_DIGEST}"), *self._home.glob(f"*{_DELETED}")]:
             is_old = _VERSION.fullmatch(file.stem) and versions and _time_ns(file) < _time_ns(versions[-1])
             if is_old and not file_status.exists(file.with_suffix("")):
                 file.unlink(missing_ok=True)

@@ -12,7 +12,8 @@ import anyio
 from zkstore.client.recipes.mirror import Mirror
 from zkstore.client.recipes.readings import Reading, Readings
 from zkstore.deploy.follow.contents import NO_OFFER, Contents, Offered, UnreadableError, contents_of
-from zkstore.deploy.follow.reporter import Reporter
+from zkstore.deploy.follow.probation import Probation, Release
+from zkstore.deploy.follow.reporter import WENT_BACK, Reporter
 from zkstore.deploy.follow.settling import Settling
 from zkstore.deploy.follow.version_applier import Applier, Outcome
 from zkstore.errors import ClientError, RequestError
@@ -47,18 +48,28 @@ async def while_healing[T](wait: Callable[[], Awaitable[T]], heal: Callable[[], 
 class Tracker:
     """Applies the states of an open mirror. Methods that return a text return the problem, or "" after a success.
 
+    With a `probation`, the host goes back from an edit that fails.
+
     Attributes:
         is_due: whether it is time for another attempt.
     """
 
     def __init__(
-        self, mirror: Mirror, applier: Applier, reporter: Reporter, say: Callable[[str], None], *, is_file: bool
+        self,
+        mirror: Mirror,
+        applier: Applier,
+        reporter: Reporter,
+        say: Callable[[str], None],
+        *,
+        is_file: bool,
+        probation: Probation | None,
     ) -> None:
         self._mirror = mirror
         self._applier = applier
         self._reporter = reporter
         self._say = say
         self._is_file = is_file
+        self._probation = probation
         self._readings = Readings(mirror)
         self._reading: Reading | None = None
         self._computed: tuple[Reading, Contents] | None = None  # the last state that gave files without an offer
@@ -66,6 +77,7 @@ class Tracker:
         self._told_missing: frozenset[str] = frozenset()
         self._retry_s: float = RETRY_S_MIN
         self._retry_at_s = math.inf
+        self._waiting = anyio.CancelScope()
         self.is_due = False
 
     # --- waiting ----------------------------------------------------------------------------------
@@ -73,10 +85,15 @@ class Tracker:
     async def wait(self) -> None:
         """Wait until there is a new state, or it is time to retry or to heal. Cancelling this loses nothing."""
         while not self.is_due:
-            with anyio.move_on_after(min(self._retry_at_s - anyio.current_time(), HEAL_INTERVAL_S)):
+            with anyio.move_on_after(min(self._retry_at_s - anyio.current_time(), HEAL_INTERVAL_S)) as self._waiting:
                 self._take(await anext(self._readings))
                 return
-            self.is_due = anyio.current_time() >= self._retry_at_s or self._applier.needs_healing()
+            self.is_due |= anyio.current_time() >= self._retry_at_s or self._applier.needs_healing()
+
+    def wake(self) -> None:
+        """Make an attempt due, and end any `wait`."""
+        self.is_due = True
+        self._waiting.cancel()
 
     async def sync(self) -> None:
         """Wait until the next attempt has all that was written before this call, however long no server answers."""
@@ -141,8 +158,38 @@ class Tracker:
         is_applied = isinstance(contents, Contents) and contents.files is self._applier.files
         known = self._reporter.pushed if is_applied else None  # It is None too if no server has told it in time.
         pushed = known or await self._reporter.version_of(reading)
-        outcome = await self._update(contents, f"the state of zxid {reading.snapshot.zxid:#x}", pushed)
-        return reading, await self._finish(outcome)
+        name = f"the state of zxid {reading.snapshot.zxid:#x}"
+        if self._probation is not None:
+            return reading, await self._apply_on_probation(self._probation, contents, name, pushed)
+        return reading, await self._finish(await self._update(contents, name, pushed))
+
+    async def _apply_on_probation(
+        self, probation: Probation, contents: Contents | ClientError, name: str, pushed: PushedVersion | None
+    ) -> str:
+        """Apply a state or else the last good files, and have the result judged. Any way back is the next attempt's."""
+        if isinstance(contents, Contents):
+            probation.note_path(Release(contents.files, pushed))
+        if (fallback := probation.fallback) is None:
+            outcome = await self._update(contents, name, pushed)
+        else:
+            outcome = await self._update_to(fallback, "its last good files", is_checked=True)
+            if not isinstance(contents, Contents):
+                outcome = outcome.then(Outcome(await self._refusal(contents)))
+        if probation.due_s is not None:  # The failure must still be there.
+            self._applier.want_health_check()
+        outcome, service = await self._serve(outcome)
+        outcome = outcome.then(service)
+        self._plan_retry(outcome)
+        # A copy that has vanished got no health check.
+        if (files := self._applier.files) is not None and not self._applier.needs_healing():
+            if probation.note_result(Release(files, self._reporter.pushed), service.problem, anyio.current_time()):
+                self._retry_s, self.is_due = RETRY_S_MIN, True
+            if probation.due_s is not None:
+                self._retry_at_s = min(self._retry_at_s, probation.due_s)
+            await self._reporter.note_good(probation.good)
+        if probation.fallback is not None and not outcome.problem:
+            return f"{WENT_BACK} {probation.reason}"
+        return outcome.problem
 
     async def apply_path(self) -> str:
         """Apply the newest state, and log and report the result."""
@@ -166,6 +213,8 @@ class Tracker:
     async def switch_to_offer(self, offered: Offered, pushed: PushedVersion) -> str:
         """Switch to the files that the offered push would give, and run the command. Nothing is repeated."""
         self._retry_at_s = math.inf
+        if self._probation is not None:
+            self._probation.note_trial()
         problem = (await self._update_to_offer(offered, pushed)).problem or (await self._applier.run_command()).problem
         await self._reporter.note_runs()
         return problem
@@ -177,21 +226,32 @@ class Tracker:
     async def _update(self, contents: Contents | ClientError, name: str, pushed: PushedVersion | None) -> Outcome:
         if not isinstance(contents, Contents):
             return Outcome(await self._refusal(contents))
-        outcome = await self._applier.update(contents.files, name)
-        if self._applier.files is contents.files:
-            self._reporter.pushed = pushed
+        return await self._update_to(Release(contents.files, pushed), name)
+
+    async def _update_to(self, release: Release, name: str, *, is_checked: bool = False) -> Outcome:
+        outcome = await self._applier.update(release.files, name, is_checked=is_checked)
+        if self._applier.files is release.files:
+            self._reporter.pushed = release.pushed
         return outcome
 
-    async def _finish(self, outcome: Outcome) -> str:
+    async def _finish(self, update: Outcome) -> str:
+        update, service = await self._serve(update)
+        outcome = update.then(service)
+        self._plan_retry(outcome)
+        return outcome.problem
+
+    async def _serve(self, update: Outcome) -> tuple[Outcome, Outcome]:
+        """Run what is due after an update. Return the result for the files, and that for the service."""
         # Even if this state was refused, the last good copy may have vanished, or may still need its command.
-        if outcome.problem:
-            outcome = outcome.then(await self._applier.heal())
-        outcome = outcome.then(await self._applier.run_command())
+        if update.problem:
+            update = update.then(await self._applier.heal())
+        service = await self._applier.run_command()
         await self._reporter.note_runs()
-        outcome = outcome.then(await self._applier.check_health())
+        return update, service.then(await self._applier.check_health())
+
+    def _plan_retry(self, outcome: Outcome) -> None:
         self._retry_at_s = anyio.current_time() + self._retry_s if outcome.may_pass else math.inf
         self._retry_s = min(2 * self._retry_s, RETRY_S_MAX)
-        return outcome.problem
 
     async def _refusal(self, error: ClientError) -> str:
         paths = []
