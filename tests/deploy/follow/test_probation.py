@@ -58,6 +58,11 @@ def test_a_push_is_final_even_with_the_files_of_a_failed_edit_and_leaves_nothing
     )
 
 
+def test_a_new_label_alone_does_not_make_a_failed_edit_final():
+    host = Host()
+    assert (host.write("bad"), host.write("bad", ONE._replace(label="new"))) == (["bad", "good"], [])
+
+
 def test_a_write_that_changes_no_file_is_no_reason_to_try_again_even_if_its_version_is_unknown():
     host = Host()
     host.write("bad")

@@ -80,7 +80,8 @@ class Probation:
             return False
         if self._is_file and new.is_edited:  # It has not seen the pushes that changed only other files of its folder.
             return False
-        return old is None or (new.label, new.time_ms) != (old.label, old.time_ms)
+        # A push that changes no file has had no trial. It may bring a label, but keeps the time unless it is forced.
+        return old is None or (new.time_ms or new.label) != (old.time_ms or old.label)
 
     def note_trial(self) -> None:
         """Note that the host switches to an offer, which ends any failure that is being timed."""

@@ -49,12 +49,14 @@ class Stamp(NamedTuple):
     Attributes:
         group: that of its hosts, with any chroot. With None, a listing keeps the one that it has.
         names_group: the user has given the group, so the top's listing gets it even if no file changes.
+        is_forced: the user has given `--at-once`, so the listings get the time even if no file changes.
     """
 
     label: str | None = None
     time_ms: int | None = None
     group: str | None = None
     names_group: bool = False
+    is_forced: bool = False
 
 
 _NO_STAMP: Final = Stamp()

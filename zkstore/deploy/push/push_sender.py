@@ -177,11 +177,13 @@ async def _prepare(client: Client, push: Push) -> Prepared:
 
 def _plan(push: Push, tree: PushedTree) -> Plan:
     plan = push_plan.plan(push.wanted, tree, push.choices, push.stamp)
-    if push_plan.changes_of(push.wanted, tree, plan) or push.stamp.label:
-        return plan
-    # The files remain those of the last push, so a write of listings alone keeps its name.
     last = Listings(tree.znodes).version_at(push.top)
-    stamp = push.stamp._replace(label=last.label, time_ms=last.time_ms) if last else push.stamp
+    if push_plan.changes_of(push.wanted, tree, plan) or last is None:
+        return plan
+    # The files remain those of the last push, so a write of listings alone keeps its name, unless it is given one.
+    stamp = push.stamp._replace(label=push.stamp.label or last.label)
+    if not stamp.is_forced:  # A new time makes an equal edit final for the hosts that went back from it, untried.
+        stamp = stamp._replace(time_ms=last.time_ms)
     return push_plan.plan(push.wanted, tree, push.choices, stamp)
 
 
