@@ -21,7 +21,8 @@ from zkstore.client import BlockingClient, connect_blocking
 from zkstore.client.session.connection import dial_tcp, dial_tls
 from zkstore.key_files import pem
 from zkstore.model import distinguished_name
-from zkstore.model.acl import ALL, Acl, digest_id
+from zkstore.model.acl import ADMIN, ALL, READ, Acl, digest_id
+from zkstore.model.roles import ROLES_ACL
 from zkstore.net.tls import certificates
 from zkstore.server.access import sasl_users
 from zkstore.testing.ports import free_ports
@@ -99,6 +100,21 @@ def digest(site: Site) -> Holder:
     )
 
 
+def roles_member(site: Site) -> Holder:
+    role = "/zookeeper/roles/team"
+    manager = KEEPER._replace(perms=ADMIN)
+
+    def create_role(root: BlockingClient) -> None:
+        root.add_auth("digest", b"super:pw")
+        root.create("/zookeeper/roles", acl=ROLES_ACL)
+        root.create(role, acl=(manager, Acl(READ, "digest", digest_id(b"bob:builder"))))
+        root.set_acl("/secret", (KEEPER, Acl(ALL, "role", "team")))
+
+    site.start(super_digest=digest_id(b"super:pw"))
+    site.as_keeper(create_role)
+    return Holder(lambda: site.as_keeper(lambda client: client.set_acl(role, (manager,))), ("digest", "bob:builder"))
+
+
 def supers_password(site: Site) -> Holder:
     site.start(super_digest=digest_id(b"super:old"))
     return Holder(lambda: site.settings.update(super_digest=digest_id(b"super:new")), ("digest", "super:old"))
@@ -154,6 +170,7 @@ ROWS: Final[dict[Callable[[Site], Holder], str]] = {
     sasl_user: "a SASL user",
     sasl_password: "a SASL user",
     digest: "a digest",
+    roles_member: "a role's member",
     supers_password: "super's password",
     certificate: "a certificate",
     intermediate: "a certificate",

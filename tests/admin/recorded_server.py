@@ -4,6 +4,7 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 from tools.harness.turns import SteppingClock
@@ -98,6 +99,8 @@ class RecordedServer:
             replica.watches.watch_data(b"/%d" % number, watcher)
         self.member, self.traffic, self.started_ms = standalone_member(replica), Traffic(replica), 0
         self.checkpoints_ms = self.stalls_ms = self.recovery_ms = self.recovered_txns = Summary()
+        self.http_waiters = self.refused_http_waiters = 0
+        self.port = SimpleNamespace(admission=SimpleNamespace(lent_descriptors=0))
         self.digest_users = DigestUsers(lambda: tree)
         self.warnings = Warnings(replica, self.config)
         self.fsync_ms = Summary()

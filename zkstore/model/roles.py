@@ -191,6 +191,9 @@ class RoleIndex:
         self._acls: dict[str, tuple[Acl, ...]] = {}
         self._names_by_login: dict[Identity, set[str]] = {}
 
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, RoleIndex) and (self.are_in_force, self._acls) == (other.are_in_force, other._acls)
+
     def note(self, path: bytes, acl: tuple[Acl, ...]) -> None:
         """Note the ACL that a znode has now. Pass the open ACL for a deleted znode."""
         if path == ROLES:
