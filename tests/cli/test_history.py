@@ -227,6 +227,18 @@ def test_a_leaver_gets_his_entry_back_only_with_old_acls(shop: Shop, top: str, c
     assert (shop.value(path), tuple(shop.root.get_acl(path)[0])) == (b"good", with_leaver)
 
 
+def test_an_old_value_reaches_a_new_reader_only_by_choice(shop: Shop, top: str, capsys: Captured) -> None:
+    path = f"{top}/threads"
+    since = shop.root.set(path, b"secret").mzxid
+    shop.root.set(path, b"see the vault")
+    shop.root.set_acl(path, (*TEAM, Acl(READ, "sasl", "reader")))
+    assert main(["undo", path, "--since", hex(since), "--apply", *shop.dev]) == 1
+    assert "sasl:reader could not read an old value" in capsys.readouterr().err
+    assert shop.value(path) == b"see the vault"
+    assert main(["undo", path, "--since", hex(since), "--keep-acls", "--apply", *shop.dev]) == 0
+    assert shop.value(path) == b"secret"
+
+
 def test_a_lock_that_was_held_then_does_not_stop_an_undo(shop: Shop, top: str) -> None:
     shop.root.create(f"{top}/lock", acl=TEAM, ephemeral=True)
     since = shop.root.set(f"{top}/threads", b"good").mzxid

@@ -42,6 +42,12 @@ def run(parser: Parser, options: argparse.Namespace) -> int:
             "everybody may read a znode now whose old content was closed, so nothing was written",
             advice="Add --old-acls to bring back the old ACLs too, or write the value with `zkstore put`",
         )
+    if preview["new_readers"] and options.acl_choice is None:
+        raise StorageError(
+            f"{escape_line(', '.join(preview['new_readers']))} could not read an old value, and could after this undo,"
+            " so nothing was written",
+            advice="If it is no secret, add --keep-acls. Add --old-acls to bring back the old ACLs too",
+        )
 
     # From here on, the txns are named by their zxids. The last change may be another one by now.
     if which["what"] == "since":
