@@ -269,3 +269,48 @@ def test_set_acl_does_not_replace_the_members_of_all_roles(team, capsys):
     login = ["--server", team.server.address, "--auth", f"digest:{credential('super')}"]
     assert main(["shell", *login, "setAcl", "-R", "/zookeeper/roles", "super::cdrwa,world:anyone:r"]) != 0
     assert "use `zkstore access`" in capsys.readouterr().err
+
+
+def test_a_secret_stays_closed_when_its_parents_readers_are_replaced(team):
+    for role in ("apps", "ci"):
+        team.access("super", f"role:{role}", "--grant", "role:shop", "--manager", "--apply")
+    team.create("/shop/db/key", TEAM, makepath=True)
+    team.root.set_acl("/shop/db", parse_acl(TEAM))
+    team.access("dev", "/shop", "--grant", "role:apps:r", "--apply")
+    team.access("dev", "/shop/db/key", "--revoke", "role:apps", "--apply")
+
+    assert "/shop/db/key was closed to role:apps" in team.access("dev", "/shop", "--revoke", "role:apps").out
+    assert team.acl("/shop/db/key") == TEAM
+    team.access("dev", "/shop", "--revoke", "role:apps", "--apply")
+    team.access("dev", "/shop", "--revoke", "world:anyone", "--apply")
+    assert team.json("dev", "/shop", "--grant", "role:ci:r", "--apply")["changed"] == ["/shop", "/shop/db"]
+    assert team.acl("/shop/db/key") == f"{TEAM},world:anyone:"
+
+
+def test_a_creators_entry_makes_no_child_a_secret(team):
+    team.root.set_acl("/shop", parse_acl(f"{TEAM},{who('gone')}:cdrwa"))
+    team.create("/shop/a", TEAM)
+    team.access("lead", "/shop", "--revoke", "digest:gone", "--apply")
+    assert team.acl("/shop") == team.acl("/shop/a") == TEAM
+
+
+@pytest.mark.parametrize("admin", [who("op"), "role:ops"])
+def test_a_revoke_fails_while_the_leaver_is_an_admin(team, admin):
+    team.access("super", "role:ops", "--grant", who("op"), "--apply")
+    team.access("super", "role:ops", "--grant", who("lead"), "--apply")
+    team.root.set_acl("/", parse_acl(f"world:anyone:r,{admin}:cdrwa"))
+    assert "the admins of / can read every znode" in team.access("lead", "/shop").out
+    assert "an admin of /" in team.access("lead", "/shop", "--revoke", "digest:op", "--apply", code=1).err
+    team.access("lead", "/shop", "--revoke", "digest:stranger", "--apply")
+
+
+def test_a_grant_names_the_letters_that_it_takes_away_and_keeps_the_caller_reading(team):
+    assert "could no longer read it" in team.access("dev", "/shop", "--grant", "role:shop:a", "--apply", code=1).err
+    assert team.acl("/shop") == TEAM
+    assert "had cdrwa on /shop, and loses cdw" in team.access("dev", "/shop", "--grant", "role:shop:ra").out
+
+
+def test_a_leavers_report_is_explained(team):
+    team.client("dev").create("/shop/member_", acl=parse_acl("auth::cdrwa,role:shop:r"), ephemeral=True)
+    team.access("lead", "role:shop", "--revoke", "digest:dev", "--apply")
+    assert "`zkstore shell delete`" in team.access("lead", "/shop", "--revoke", "digest:dev", "--apply", code=1).err

@@ -113,6 +113,7 @@ def _lines(result: Result) -> Iterator[str]:
             lines, _ = result.own_rights
             yield from (*lines, "")
         yield from _overview(outcome)
+        yield from (f"note: {note}" for note in outcome.notes)
         return
 
     if change.is_on_path and not result.is_applied:

@@ -208,7 +208,7 @@ def _parse(arguments: list[str]) -> argparse.Namespace:
 
 def _parse_for_path(options: argparse.Namespace) -> None:
     if options.manager:
-        raise ConfigError("--manager is for a role; on a path, grant the letter a")
+        raise ConfigError("--manager is for a role; on a path, grant WHO:cdrwa")
     if options.new_password is not None:
         raise ConfigError("--new-password is for a role; give it to one that the path's ACL names")
     if options.grant is not None:

@@ -3,6 +3,7 @@
 Invariants:
 
 - An ACL whose digests the server has hidden is never written back. That would lock out all its passwords.
+- A revoke never lets a later grant reach a znode that was closed on purpose; see `secrets_exposed_by`.
 - A `super:` entry is written only where no other remains. It grants nothing, and only super may write it.
 """
 
@@ -10,7 +11,7 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 from enum import StrEnum
-from functools import cached_property
+from functools import cache, cached_property
 from typing import Final, NamedTuple
 
 from zkstore import limits
@@ -20,8 +21,12 @@ from zkstore.model import acl as acls
 from zkstore.model import roles as role_acls
 from zkstore.model.acl import ADMIN, ALL, OPEN_ACL, READ, ROLE, SUPER, USER_SCHEMES, Acl, Identity
 from zkstore.model.identity_names import identity_text
+from zkstore.model.text_paths import parent_of
 
 ONLY_SUPER: Final = (Acl(ALL, *SUPER),)
+ANYBODY: Final = Identity("world", "anyone")
+SECRETS_ENTRY: Final = Acl(0, *ANYBODY)
+"""It grants nothing. It only keeps a secret's ACL different from its parent's, so no revoke removes it."""
 
 MAY_NOT_CHANGE: Final = "you may not change its ACL"
 LAST_ADMIN: Final = "nobody but super could change its ACL afterwards, so only super may do this"
@@ -79,7 +84,11 @@ def rights_in(acl: tuple[Acl, ...]) -> frozendict[Identity, int]:
 
 def is_named_in(acl: tuple[Acl, ...], who: Identity) -> bool:
     """Return whether an ACL has an entry for WHO."""
-    return any(is_named_by(entry, who) for entry in acl or OPEN_ACL)
+    return any(_is_entry_of(who, entry) for entry in acl or OPEN_ACL)
+
+
+def _is_entry_of(who: Identity, entry: Acl) -> bool:
+    return entry != SECRETS_ENTRY and is_named_by(entry, who)
 
 
 def with_entry(acl: tuple[Acl, ...], entry: Acl) -> tuple[Acl, ...]:
@@ -90,7 +99,7 @@ def with_entry(acl: tuple[Acl, ...], entry: Acl) -> tuple[Acl, ...]:
 
 def without(acl: tuple[Acl, ...], who: Identity) -> tuple[Acl, ...]:
     """Return an ACL without WHO's entries."""
-    others = (entry for entry in acl if entry.scheme != SUPER.scheme and not is_named_by(entry, who))
+    others = (entry for entry in acl if entry.scheme != SUPER.scheme and not _is_entry_of(who, entry))
     return tuple(others) or ONLY_SUPER
 
 
@@ -192,6 +201,40 @@ class Revoke:
         if not is_named_in(acl, self.who):
             return Step()
         return step_to(without(acl, self.who), acl, self.caller, roles)
+
+
+def secrets_exposed_by(who: Identity, by_path: Mapping[str, tuple[Acl, ...]]) -> list[str]:
+    """Return the znodes that WHO may not read although it may read their parent, and that differ in nothing else.
+
+    After a revoke of WHO, a grant would take them for ordinary children. A login with all rights does not count,
+    because it may only have created the parent.
+    """
+
+    @cache
+    def is_exposed(acl: tuple[Acl, ...], of_parent: tuple[Acl, ...]) -> bool:
+        perms = perms_of(who, of_parent)
+        if not perms & READ or perms_of(who, acl) & READ or (perms == ALL and who.scheme in USER_SCHEMES):
+            return False
+        remaining = rights_in(without(acl, who))
+        return ANYBODY not in remaining and remaining == rights_in(without(of_parent, who))
+
+    children = (path for path in by_path if path != "/" and parent_of(path) in by_path)
+    return sorted(path for path in children if is_exposed(by_path[path], by_path[parent_of(path)]))
+
+
+def perms_of(who: Identity, acl: tuple[Acl, ...]) -> int:
+    """Return the permissions of WHO's own entries."""
+    perms = 0
+    for entry in acl or OPEN_ACL:
+        if is_named_by(entry, who):
+            perms |= entry.perms
+    return perms
+
+
+def admins_of(root_acl: tuple[Acl, ...]) -> list[Identity]:
+    """Return the logins and roles that have all rights on /, or can take them. They can read any znode over HTTP."""
+    named = (*USER_SCHEMES, ROLE)
+    return [identity for identity, perms in rights_in(root_acl).items() if perms & ADMIN and identity.scheme in named]
 
 
 # --- roles --------------------------------------------------------------------------------------------

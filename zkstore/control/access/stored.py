@@ -24,6 +24,10 @@ from zkstore.restoring import pipelining
 ROLES: Final = role_acls.ROLES.decode()
 
 _NO_ENTRY_LEFT: Final = "no entry would remain, which Apache ZooKeeper refuses; grant somebody else first"
+_EPHEMERAL: Final = (
+    "It goes when its program stops. If it is a host's report, and no lock, you can remove it now with"
+    " `zkstore shell delete`"
+)
 _REPLACED: Final = "it was deleted and created again just before the write, which has replaced its new ACL; check it"
 
 type Decide = Callable[[str, tuple[Acl, ...], Roles], Step]
@@ -212,6 +216,8 @@ class _Walk:
         self.found.acls[path] = self._shared.setdefault(after, after)
         if step.skipped:
             self.found.skipped[path] = step.skipped
+        if step.problem == rules.MAY_NOT_CHANGE and stat.ephemeral_owner:
+            step = step._replace(problem=f"{step.problem}. {_EPHEMERAL}")
         if step.problem:
             self.found.problems[path] = step.problem
             self.found.changed.discard(path)

@@ -1,33 +1,49 @@
 """Shows, grants and revokes access at and below a path. A repeat finishes a change that was interrupted."""
 
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
 from zkstore.client import internals
 from zkstore.control.access import names, rules
 from zkstore.control.access.outcome import Outcome
-from zkstore.control.access.rules import Grant, Revoke, RoleState
+from zkstore.control.access.rules import ANYBODY, Grant, Revoke, RoleState
 from zkstore.control.access.stored import Findings, StoredAcls
-from zkstore.errors import ClientError, NoAuthError
+from zkstore.errors import ClientError, NoAuthError, NoNodeError
 from zkstore.model import acl as acls
 from zkstore.model import roles as role_acls
 from zkstore.model.acl import ROLE, Acl, Identity
 from zkstore.model.identity_names import identity_text
 from zkstore.model.paths import is_reserved
+from zkstore.restoring.logins import Rights
 from zkstore.restoring.recursive import is_internal
 
 _MAY_NOT_READ: Final = "you may not read its ACL"
 _MAY_NOT_LIST: Final = "you may not list its children"
 _ROUNDS_MAX: Final = 4
-_ANYBODY: Final = Identity("world", "anyone")
 
 
 async def show(stored: StoredAcls, top: str) -> Outcome:
     """Return who may do what. Raises NoNodeError."""
     found = await stored.walk(top, is_wanted=_is_for_users(stored))
     problems = [f"{top}: {_MAY_NOT_READ}"] if top in found.unreadable else []
-    return Outcome(problems=problems, znodes=found, roles=_roles_of(stored, found))
+    outcome = Outcome(problems=problems, znodes=found, roles=_roles_of(stored, found))
+    await _note_admins(stored, outcome)
+    return outcome
+
+
+async def _note_admins(stored: StoredAcls, outcome: Outcome) -> list[Identity]:
+    """Name the admins, who pass the ACLs below /, and return them."""
+    try:
+        root_acl, _ = await stored.ask(stored.server.get_acl, "/")
+    except NoAuthError:
+        outcome.notes.append("you may not read the ACL of /. Its admins can read every znode")
+        return []
+    admins = rules.admins_of(root_acl)
+    if admins:
+        outcome.notes.append(f"the admins of / can read every znode: {', '.join(map(identity_text, admins))}")
+    return admins
 
 
 async def grant(stored: StoredAcls, top: str, entry: Acl, *, is_applied: bool) -> Outcome:
@@ -40,6 +56,7 @@ async def grant(stored: StoredAcls, top: str, entry: Acl, *, is_applied: bool) -
         raise missing_role(who.id)
     wanted = Grant(Acl(entry.perms, *who), stored.caller, (acl,))
     is_wanted = _may_get_grant(stored, top)
+    _refuse_lockout(stored, top, acl, wanted.entry)
 
     plan = await stored.walk(top, wanted.step, is_wanted=is_wanted, roles=role_acls.named_in([entry]))
     if top in plan.skipped or top in plan.unreadable:
@@ -51,11 +68,28 @@ async def grant(stored: StoredAcls, top: str, entry: Acl, *, is_applied: bool) -
         wanted = replace(wanted, planned=plan.acls.keys() - plan.skipped.keys())
         outcome = await _apply_grant(stored, top, wanted, is_wanted)
 
-    if who != _ANYBODY and rules.rights_in(acl).get(_ANYBODY):
+    is_root = internals.chroot_of(stored.client).to_server(top) == b"/"
+    had = rules.perms_of(who, acl)
+    if lost := had & ~entry.perms:
+        outcome.notes.append(
+            f"{identity_text(who)} had {acls.perm_letters(had)} on {top}, and loses {acls.perm_letters(lost)}"
+        )
+    public = rules.perms_of(ANYBODY, acl)
+    if who != ANYBODY and public and not (is_root and public == acls.READ):  # Clients need to read /.
         outcome.notes.append(f"world:anyone admits everybody to {top}, until you revoke that")
-    if entry.perms == acls.ALL and internals.chroot_of(stored.client).to_server(top) == b"/":
+    if entry.perms == acls.ALL and is_root:
         outcome.notes.append("all rights on / make an admin. For a role, that goes for its members and its managers")
     return outcome
+
+
+def _refuse_lockout(stored: StoredAcls, top: str, acl: tuple[Acl, ...], entry: Acl) -> None:
+    """Without READ, the caller could not list the znodes to take the grant back."""
+    own = Rights(stored.caller)
+    if own.allow(acl, acls.READ) and not own.allow(rules.with_entry(acl, entry), acls.READ):
+        raise ClientError(
+            f"{top}: a grant replaces all letters of {identity_text((entry.scheme, entry.id))}, and you could no longer"
+            " read it. Name the letters that stay too, such as cdrwa"
+        )
 
 
 async def _apply_grant(stored: StoredAcls, top: str, wanted: Grant, is_wanted: Callable[[str], bool]) -> Outcome:
@@ -97,9 +131,11 @@ async def revoke(stored: StoredAcls, top: str, who: Identity, *, is_applied: boo
     if wanted.step(top, acl, stored.roles).problem == rules.LAST_ADMIN:
         raise ClientError(f"{top}: {rules.LAST_ADMIN}")
 
+    # This comes first, because afterwards nothing shows that those znodes were closed.
+    secrets, problems = await _keep_secrets_apart(stored, top, who, is_applied=is_applied)
+
     # A walk that has changed something may have missed a new child. Only one without a change proves the result.
     changed = set[str]()
-    problems: dict[str, str] = {}
     for _ in range(_ROUNDS_MAX):
         found = await stored.walk(top, wanted.step, is_written=lambda _: is_applied, is_wanted=_is_for_users(stored))
         changed |= found.changed
@@ -112,12 +148,54 @@ async def revoke(stored: StoredAcls, top: str, who: Identity, *, is_applied: boo
     problems |= dict.fromkeys(found.unlisted, f"{_MAY_NOT_LIST}, so they were not checked; ask super")
 
     outcome = Outcome(sorted(changed), problems=_problems(problems), znodes=found, roles=_roles_of(stored, found))
+    outcome.notes += [
+        f"{path} was closed to {identity_text(who)}. The empty entry world:anyone makes later grants skip it"
+        for path in secrets
+    ]
     _judge_what_remains(outcome, who)
+    if internals.chroot_of(stored.client).to_server(top) != b"/":
+        await _judge_admins(stored, outcome, who)
     if who.scheme == ROLE and not changed and (await stored.role(who.id)).state is RoleState.MISSING:
         outcome.problems.append(f"there is no role:{who.id}; check its name")
     if not changed and (reason := names.misspelling_of(who)):
         outcome.problems.append(reason)
     return outcome
+
+
+async def _keep_secrets_apart(
+    stored: StoredAcls, top: str, who: Identity, *, is_applied: bool
+) -> tuple[list[str], dict[str, str]]:
+    """Give `SECRETS_ENTRY` to the znodes that need it. Return them, and the problems by path."""
+
+    def add_entry(path: str, acl: tuple[Acl, ...], roles: rules.Roles) -> rules.Step:
+        if rules.perms_of(ANYBODY, rules.without(acl, who)):  # Somebody has opened it meanwhile.
+            return rules.Step()
+        return rules.step_to(rules.with_entry(acl, rules.SECRETS_ENTRY), acl, stored.caller, roles)
+
+    before = await stored.walk(top, is_wanted=_is_for_users(stored))
+    secrets = []
+    problems = {}
+    for path in rules.secrets_exposed_by(who, before.acls):
+        with suppress(NoNodeError):
+            found = await stored.change(path, add_entry, tree=stored.client, is_written=is_applied)
+            secrets += found.changed
+            problems |= found.problems
+    return secrets, problems
+
+
+async def _judge_admins(stored: StoredAcls, outcome: Outcome, who: Identity) -> None:
+    name = identity_text(who)
+    admins = await _note_admins(stored, outcome)
+    if any(names.is_named_by(Acl(acls.ADMIN, *admin), who) for admin in admins):
+        outcome.problems.append(f"{name} is an admin of /, and so can read every znode; ask super to revoke it on /")
+    admin_roles = [admin.id for admin in admins if admin.scheme == ROLE]
+    await stored.read_roles(admin_roles)
+    ways = rules.ways_in(who, admin_roles, stored.roles)
+    outcome.problems += [
+        f"{name} is in role:{role} or manages it, and that role is an admin of /; revoke it there"
+        for role in (*ways.member_of, *ways.manager_of)
+    ]
+    outcome.notes += [f"you may not read role:{role}; ask a member whether {name} is in it" for role in ways.unknown]
 
 
 def _judge_what_remains(outcome: Outcome, who: Identity) -> None:
@@ -131,7 +209,7 @@ def _judge_what_remains(outcome: Outcome, who: Identity) -> None:
         f"you may not read role:{role}, whose members could let {name} in again" for role in ways.unknown_managers
     ]
 
-    open_acls = {acl for acl in remaining if rules.rights_in(acl).get(_ANYBODY)}
+    open_acls = {acl for acl in remaining if rules.rights_in(acl).get(ANYBODY)}
     if paths := sorted(path for path, acl in outcome.znodes.acls.items() if acl in open_acls):
         more = f" and {len(paths) - 1:,} more" if len(paths) > 1 else ""
         outcome.notes.append(f"world:anyone still admits everybody, and so {name}, to {paths[0]}{more}")
