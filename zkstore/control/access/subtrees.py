@@ -173,8 +173,8 @@ async def _keep_secrets_apart(
         return rules.step_to(rules.with_entry(acl, rules.SECRETS_ENTRY), acl, stored.caller, roles)
 
     before = await stored.walk(top, is_wanted=_is_for_users(stored))
-    secrets = []
-    problems = {}
+    secrets: list[str] = []
+    problems: dict[str, str] = {}
     for path in rules.secrets_exposed_by(who, before.acls):
         with suppress(NoNodeError):
             found = await stored.change(path, add_entry, tree=stored.client, is_written=is_applied)
