@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Final
 
 import anyio
@@ -9,14 +10,18 @@ import anyio
 from zkstore.cli.common import terminal
 from zkstore.cli.common.terminal import counted
 from zkstore.client import Client, report_reading
+from zkstore.deploy.formats.fleets import Fleet
 from zkstore.deploy.formats.report_table import Arrival
 from zkstore.deploy.formats.reports import Report, head_count
 from zkstore.deploy.formats.trials import TrialStep
 from zkstore.deploy.push import push_sender
 from zkstore.deploy.push.push_sender import Prepared, Push
-from zkstore.deploy.trial.trial import Trial, TrialOptions, TrialState
-from zkstore.deploy.trial.trial_znodes import StoppedError, stop_trials
+from zkstore.deploy.trial import earlier_pushes
+from zkstore.deploy.trial.trial import Trial, TrialState, has_hosts, make_group, needs_trial
+from zkstore.deploy.trial.trial_znodes import StoppedError
+from zkstore.errors import NoAuthError
 from zkstore.model import escaping
+from zkstore.model.text_paths import is_within
 
 _NAMED_MAX: Final = 12
 
@@ -26,11 +31,13 @@ class Deploy:
     """What has happened on the hosts so far. Its methods print that as it happens.
 
     Attributes:
+        timeout_s: the longest wait for the hosts, for each wave.
         waves: the names of the followers that were asked to switch.
         problems: why the push has stopped, or has not arrived.
         applied: how many hosts have applied the push, or None if it has not waited for them.
     """
 
+    timeout_s: float
     trial: Trial | None = None
     waves: list[list[str]] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
@@ -41,31 +48,67 @@ class Deploy:
     def untried(self) -> list[str]:
         return self.trial.untried if self.trial else []
 
-    async def try_and_write(
-        self, client: Client, new_client: Callable[[], Client], push: Push, hosts: TrialOptions
-    ) -> Prepared | None:
+    async def try_and_write(self, client: Client, new_client: Callable[[], Client], push: Push) -> Prepared | None:
         """Return the plan that was written or refused, or None after a stop."""
+        is_needed = partial(needs_trial, push)
+        first = await push_sender.run(client, push, applies=True, unless=is_needed)
+        if first.plan.is_refused or not is_needed(first):
+            return first
+        self._note_smaller_fleet(push, first)
         prepared = None
-        async with Trial(client, new_client, push, hosts, self) as self.trial:
+        async with Trial(client, new_client, push, self.timeout_s, self) as self.trial:
             try:
-                prepared = await self.trial.run()
+                prepared = await self.trial.run(first)
             except StoppedError as error:
                 self._complain([*error.reasons, "stopped; no file was written"])
             if self.trial.state is TrialState.STOPPED and self.waves:
-                stragglers = await self.trial.wait_until_back()
-                self._complain(stragglers)
-                if back := sum(map(len, self.waves)) - len(stragglers):
-                    _say(f"{counted(back, 'host')} went back")
+                self._tell_way_back(await self.trial.wait_until_back())
         return prepared
 
+    def _note_smaller_fleet(self, push: Push, prepared: Prepared) -> None:
+        fleets = push_sender.fleets_of(push, prepared)
+        old, new = fleets.remembered, fleets.replacement
+        if old and new and old.path == new.path and new.host_count < old.host_count:
+            self.on_note(f"this push lowers the hosts that {new.path} needs from {old.host_count} to {new.host_count}")
+
+    def _tell_way_back(self, stragglers: list[str] | None) -> None:
+        if stragglers is None:
+            self._complain(
+                ["no server answers, so it is unknown whether the hosts have gone back; see `zkstore hosts`"]
+            )
+            return
+        self._complain(stragglers)
+        if back := sum(map(len, self.waves)) - len(stragglers):
+            _say(f"{counted(back, 'host')} went back")
+
     async def write_at_once(self, client: Client, push: Push) -> Prepared:
-        """A write stops a running trial. So must a revert that finds nothing to write, or the trial would undo it."""
-        prepared = await push_sender.run(client, push, applies=True)
-        if not (prepared.plan.is_refused or push_sender.changes_of(push, prepared)):
-            async with push_sender.failing_in_long_outage(client):
-                for path in await stop_trials(client, push):
-                    self.on_note(f"stopped the trial of another push to {path}")
-        return prepared
+        """Stop the earlier pushes first. That holds even if nothing is to be written, or they would undo a revert."""
+
+        def has_fleets(prepared: Prepared) -> bool:
+            return bool(push_sender.covered_fleets(push, prepared))
+
+        first = await push_sender.run(client, push, applies=True, unless=has_fleets)
+        if first.plan.is_refused or not has_fleets(first):
+            return first
+        self._note_smaller_fleet(push, first)
+        async with push_sender.failing_in_long_outage(client):
+            for group in sorted({each.group for each in push_sender.covered_fleets(push, first)}):
+                await self._stop_earlier_pushes(client, push, group)
+            fleet = push_sender.fleets_of(push, first).replacement
+            is_mistyped = fleet and not await has_hosts(client, fleet)
+        if is_mistyped:
+            self.on_note(f"{push.top} keeps its group and its number of hosts, because the named hosts are not there")
+            push = push._replace(stamp=push.stamp._replace(group=None, wait=None))
+        return await push_sender.run(client, push, applies=True)
+
+    async def _stop_earlier_pushes(self, client: Client, push: Push, group: str) -> None:
+        for earlier in await earlier_pushes.find(client, push, group):
+            try:
+                await earlier_pushes.stop(client, earlier)
+            except NoAuthError:
+                self._complain([f"you may not stop the push to {earlier.path}, which may replace this one; end it"])
+            else:
+                self.on_note(f"stopped the trial of another push to {earlier.path}")
 
     def on_note(self, text: str) -> None:
         self.notes.append(text)
@@ -83,30 +126,58 @@ class Deploy:
     def print_interruption(self) -> None:
         """After Ctrl-C, say what the trial has left behind. The hosts need no pusher to go back."""
         match self.trial and self.trial.state:
-            case TrialState.GATHERING | TrialState.QUEUED | TrialState.TRYING:
+            case TrialState.PREPARING | TrialState.QUEUED | TrialState.GATHERING | TrialState.TRYING:
                 way_back = ", and the hosts go back by themselves" if self.waves else ""
                 self._complain([f"interrupted; no file was written{way_back}"])
             case TrialState.WRITING:
                 self._complain(["interrupted; to see whether it was written, run this again without --apply"])
 
-    async def has_arrived(self, client: Client, push: Push, hosts: TrialOptions) -> bool:
+    async def has_arrived(self, client: Client, push: Push, written: Prepared) -> bool:
         """Wait until all targets of the group, and enough of them, have applied what the servers hold."""
+        fleets = self._awaited_fleets(push, written)
+        if not fleets:
+            return True
+        group = report_reading.group_of(client, fleets[0])
+        count = max((each.host_count for each in fleets if is_within(each.path, push.top)), default=0)
+        if self.trial and push.stamp.wait is None:
+            count -= self.trial.excluded_count()
         arrival = Arrival(late=[f"{push.top} could not be read in time"])
         subtree = None
-        with anyio.move_on_after(hosts.timeout_s) as reading:
-            subtree = await client.retry(push_sender.read_subtree, client, push)
-        if subtree:
-            left_s = reading.deadline - anyio.current_time()
-            arrival = await report_reading.wait_for_arrival(client, subtree, hosts.group, hosts.count_min, left_s)
-        self.applied = arrival.applied
-        if arrival.is_success(hosts.count_min):
+        async with push_sender.failing_in_long_outage(client):
+            with anyio.move_on_after(self.timeout_s) as reading:
+                if self.trial is None:
+                    await self._make_group(client, group, fleets[0].path)
+                subtree = await client.retry(push_sender.read_subtree, client, push)
+            if subtree:
+                left_s = reading.deadline - anyio.current_time()
+                arrival = await report_reading.wait_for_arrival(client, subtree, group, count, left_s)
+        if arrival.is_success(count):
+            self.applied = arrival.applied
             _say(f"applied by {counted(arrival.applied, 'follower')}")
             return True
+        if not client.state.is_connected:
+            self._complain(["the folder was written, but no server answers now, so it is unknown who has applied it"])
+            return False
+        self.applied = arrival.applied
         problems = [*arrival.failed, *arrival.late]
-        expected = counted(max(hosts.count_min, arrival.applied + len(problems)), "follower")
-        summary = f"the servers have the folder, but {arrival.applied} of {expected} in {hosts.group} applied it"
+        expected = counted(max(count, arrival.applied + len(problems)), "follower")
+        summary = f"the servers have the folder, but {arrival.applied} of {expected} in {group} applied it"
         self._complain([*problems, *arrival.unrelated, summary])
         return False
+
+    def _awaited_fleets(self, push: Push, written: Prepared) -> list[Fleet]:
+        """They have one group. Without a trial, a push waits only if the user has asked for that."""
+        fleets = push_sender.fleets_of(push, written)
+        if self.trial and (needed := push_sender.needed_fleets(push, written)):
+            return sorted(needed)
+        fleet = fleets.asked or (fleets.remembered if self.trial else None)
+        return [fleet] if fleet else []
+
+    async def _make_group(self, client: Client, group: str, path: str) -> None:
+        try:
+            await make_group(client, group, path)
+        except StoppedError as error:
+            self.on_note(error.reasons[0])
 
     def _complain(self, problems: Iterable[str]) -> None:
         for problem in problems:

@@ -43,16 +43,6 @@ def group_of(client: Client, fleet: Fleet) -> str:
     return client._chroot.to_user(fleet.group.encode())
 
 
-async def remembered_group(client: Client, path: str) -> str | None:
-    fleet = await remembered_fleet(client, path)
-    return fleet and group_of(client, fleet)
-
-
-async def stored_group(client: Client, path: str) -> str | None:
-    fleet = await remembered_fleet(client, path)
-    return fleet and fleet.group
-
-
 async def read_table(client: Client, path: str, group: str) -> Table:
     """Judge the hosts of `path` once. While one is late, this takes up to `hosts.GRACE_S`. Raises as `watch` does."""
     async with watch(client, path, group) as tables:

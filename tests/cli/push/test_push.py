@@ -375,51 +375,57 @@ def test_pushes_at_the_same_time_leave_one_whole_folder(hosts, chroot, program, 
 # --- waiting for followers ------------------------------------------------------------------------
 
 
+def push_first(push, count):
+    """Name the number before the hosts report, since they would not answer a later write of the listing."""
+    push(*WAIT, count, "--timeout", "1ms", code=1)
+
+
 def test_followers_of_the_path_or_of_a_part_that_did_not_change_count(push, report, folder):
-    push(*WAIT, 0)
-    report("web1", "/shop/nginx")
+    push_first(push, 2)
+    for host in ("web1", "web2"):
+        report(host, "/shop/nginx")
     write(folder, {"limit": b"6"})
-    assert "applied by 1 follower\n" in push(*WAIT, 1)
+    assert "applied by 2 followers\n" in push("--apply")
     report("web2")
     assert push(*WAIT, 2) == "nothing differs\napplied by 2 followers\n"
-    assert "2 of 3 followers" in push(*WAIT, 3, *BRIEFLY, code=1)
+    assert "2 of 3 hosts" in push(*WAIT, 3, *BRIEFLY, code=1)
 
 
 def test_a_push_that_changes_nothing_waits_for_the_current_state(push, report):
-    push(*WAIT, 0)
+    push_first(push, 1)
     report("web1")
     report("web2", behind=1)
     assert "web2 (/followers/web2) has not applied it yet" in push(*WAIT, 1, *BRIEFLY, code=1)
 
 
 def test_a_follower_of_another_path_does_not_count(push, report):
-    push(*WAIT, 0)
+    push_first(push, 1)
     report("web1", "/shopping")
     assert "/shopping, which is not part of this push" in push(*WAIT, 1, *BRIEFLY, code=1)
 
 
 def test_two_folders_can_share_a_group(push, report):
-    push(*WAIT, 0)
+    push_first(push, 1)
     report("web1")
     report("mail1", "/mail", problem="the check failed")
     assert "applied by 1 follower\n" in push(*WAIT, 1)
 
 
 def test_a_follower_of_a_missing_part_fails_the_wait(push, report):
-    push(*WAIT, 0)
+    push_first(push, 1)
     report("web1")
     report("web2", "/shop/gone")
     assert "/shop/gone, which does not exist" in push(*WAIT, 1, code=1)
 
 
 def test_a_report_from_before_a_wipe_does_not_count(push, report):
-    push(*WAIT, 0)
+    push_first(push, 1)
     report("web1", behind=-1_000_000)
     assert "web1 (/followers/web1) has not applied it yet" in push(*WAIT, 1, *BRIEFLY, code=1)
 
 
 def test_an_unreadable_report_is_no_success(push, report):
-    push(*WAIT, 0)
+    push_first(push, 1)
     report("web1")
     report("web2", acl=[OPS])
     assert "you may not read 1 of the reports" in push(*WAIT, 1, *BRIEFLY, code=1)
@@ -434,11 +440,11 @@ def test_the_timeout_also_ends_a_wait_whose_servers_left_right_after_the_push(fo
     server.start()
     before_commit(monkeypatch, stop_server)
     assert main(["push", str(folder), "/shop", *WAIT, "1", *BRIEFLY, "--server", server.hosts]) == 1
-    assert "/shop could not be read in time" in capsys.readouterr().err
+    assert "it is unknown who has applied it" in capsys.readouterr().err
 
 
 def test_each_host_is_named_with_its_error_once_all_have_reported(push, report, monkeypatch):
-    push(*WAIT, 0)
+    push_first(push, 2)
     report("web1", problem="the check failed")
     report("web2", behind=1)
     judge = Table.arrival

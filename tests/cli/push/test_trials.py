@@ -242,7 +242,7 @@ def test_a_push_at_once_stops_a_trial(fleet):
     push, first = held_in_first_wave(fleet, followers, "v2")
     fleet.push({"site.conf": "urgent"}, "--at-once", folder="other").ends(0)
     first.release()
-    push.ends(1, "somebody has changed")
+    push.ends(1, "as a push with --at-once does")
     all_serve(followers, "urgent")
 
 
@@ -366,16 +366,15 @@ def test_a_large_file_is_tried_unless_its_offer_exceeds_one_txn(fleet):
     assert len(host.ran) == 2
 
 
-@with_nginx
-def test_without_a_place_for_trials_push_creates_it_or_says_that_it_cannot(fleet):
-    followers = fleet.follow(1)
+def test_without_a_place_for_trials_push_creates_it_or_stops(fleet):
+    (host,) = fleet.follow(1)
     fleet.admin.delete("/hosts/trials")
-    fleet.push({"site.conf": "v2"}).ends(0, "there is no trial until", "nobody has tried")
-    all_serve(followers, "v2")
-    fleet.admin.set_acls("/hosts", group_acl := acl(web="cdrwa", ops="cdrwa"))
+    fleet.push({"site.conf": "v2"}).ends(1, "/hosts/trials, which you cannot create", "--at-once")
+    assert fleet.stored() == "v1"
+    fleet.admin.set_acls("/hosts", acl(web="cdrwa", ops="rc"))
     fleet.push({"site.conf": "v3"}).ends(0, "trying on")
-    assert fleet.admin.get_acls("/hosts/trials")[0] == group_acl
-    all_serve(followers, "v3")
+    assert fleet.admin.get_acls("/hosts/trials")[0] == SHOP_ACL
+    assert host.ran == ["v1", "v3"]
 
 
 def test_a_place_that_another_pusher_has_created_locks_nobody_out(fleet):
@@ -383,16 +382,8 @@ def test_a_place_that_another_pusher_has_created_locks_nobody_out(fleet):
     fleet.admin.set_acls("/hosts", acl(web="cdrwa", ops="r"))
     (host,) = fleet.follow(1)
     fleet.push({"site.conf": "v2"}, *fleet.login("web")).ends(0, "trying on")
-    fleet.push({"site.conf": "v3"}).ends(0, "there is no trial until", "applied by 1")
+    fleet.push({"site.conf": "v3"}).ends(0, "trying on", "applied by 1")
     assert host.ran == ["v1", "v2", "v3"]
-
-
-def test_push_creates_no_place_in_which_it_could_not_write(fleet):
-    fleet.admin.delete("/hosts/trials")
-    fleet.admin.set_acls("/hosts", acl(web="cdrwa", ops="rca"))
-    fleet.follow(1)
-    fleet.push({"site.conf": "v2"}).ends(0, "there is no trial until", "applied by 1")
-    assert fleet.admin.exists("/hosts/trials") is None
 
 
 def test_a_push_is_tried_if_the_server_lets_it_write_beyond_the_groups_acl(tmp_path):

@@ -1,6 +1,7 @@
 """A trial on real followers while processes die or freeze, and beside those that take no part in it."""
 
 import signal
+import sys
 from contextlib import closing
 
 import anyio
@@ -9,6 +10,8 @@ import pytest
 from tests.cli.push import nginx
 from tests.cli.push.fleet import (
     REPORT,
+    Fleet,
+    Host,
     NginxFleet,
     NginxHost,
     acl,
@@ -19,6 +22,7 @@ from tests.cli.push.fleet import (
 )
 from tests.client.recipes import offering
 from tests.interop.ensemble import Ensemble
+from tests.interop.processes import ServerProcess
 from tests.waiting import DEADLINE_MS, until, wait_until
 from tools.bench import programs
 from zkstore.client import connect
@@ -28,6 +32,7 @@ from zkstore.deploy.formats.trials import TrialStep
 pytestmark = pytest.mark.heavy
 
 _RELEASE_0_11_0 = "3ff02fdb"
+_RELEASE_0_12_0 = "62caa91b"
 
 
 @pytest.fixture
@@ -191,6 +196,51 @@ def test_a_follower_of_0_11_0_and_one_without_a_group_get_only_the_commit(fleet,
     fleet.push({"site.conf": "v2"}, "--wait", "2").ends(0, "checking on 1 host", "applied by 2")
     all_serve([first, old, silent], "v2")
     assert old.ran == silent.ran == ["v1", "v2"]
+
+
+def test_a_follower_and_a_program_of_0_12_0_take_part_in_a_trial(fleet, released_code, hosts, chroot):
+    released = programs.environment_for(released_code(_RELEASE_0_12_0))
+    fleet.push({"workers": "4"}).ends(0)
+    old = Host(fleet, "old", "/shop/app", env=released, then="! grep -q bad live/site.conf")
+    source = f"""
+from zkstore.client import connect_blocking
+with connect_blocking({hosts + chroot!r}, auth=[("digest", b"web:pw")]) as client:
+    with client.setting("/shop/app/workers", int, report="/hosts") as workers:
+        for count in workers.changes():
+            print("workers:", count, flush=True)
+"""
+    program = fleet.spawn(sys.executable, "-c", source, env=released)
+    fleet.push({}, "--wait", "2").ends(0, "applied by 2")
+    assert b'"wait":2' in fleet.admin.get("/shop/app")[0]
+    fleet.push({"site.conf": "bad"}).ends(1, "1 host went back")
+    fleet.push({"site.conf": "v2", "workers": "many"}).ends(1, "no file was written")
+    assert "nobody has tried" not in fleet.push({"workers": "5"}).ends(0, "checking on 2 hosts", "applied by 2")
+    assert old.ran == ["v1", "bad", "v1", "v2"]
+    program.says("workers: 5")
+
+
+def test_a_trial_above_the_servers_size_limit_gives_up_and_says_why(fleet):
+    fleet.follow(1)
+    large = fleet.push({"large": "a" * 1_200_000}, "--max-bytes", "2000000")
+    large.ends(1, "5 attempts failed", "jute.maxbuffer", "no file was written")
+
+
+def test_if_the_servers_die_in_a_trial_the_way_back_is_unknown(tmp_path):
+    server = ServerProcess(tmp_path / "data")
+    with server, Fleet.on(server.hosts, tmp_path) as fleet:
+        fleet.push_v1()
+        push, first = held_in_first_wave(fleet, fleet.follow(1), "v2", "--timeout", "3s")
+        server.kill()
+        first.release()
+        assert "not gone back" not in push.ends(1, "it is unknown whether the hosts have gone back")
+
+
+def test_a_server_that_admits_no_second_connection_is_not_called_unreachable(tmp_path):
+    server = ServerProcess(tmp_path / "data", "--connections-per-address-max", "3")
+    with server, Fleet.on(server.hosts, tmp_path) as fleet:
+        fleet.push_v1()
+        fleet.follow(1)
+        assert "check the address" not in fleet.push({"site.conf": "v2"}).ends(1, "maxClientCnxns")
 
 
 @with_nginx

@@ -116,6 +116,15 @@ def test_an_undo_does_not_drop_the_group_that_a_later_push_has_named(run, client
     assert listing.parse("/shop", client.get("/shop")[0]).header.group == "/hosts"
 
 
+def test_an_undo_looks_through_a_first_naming_and_keeps_it(run, client):
+    for data in (b"1", b"2"):
+        run(PUSH, a=data)
+    assert "0 of 2 hosts" in run(f"{PUSH} --report /hosts --wait 2 --timeout 1ms", 1, a=b"3")
+    run("undo /shop --apply")
+    assert client.get("/shop/a")[0] == b"1"
+    assert "0 of 2 hosts" in run("hosts /shop", 1)
+
+
 def test_the_undo_of_a_folders_first_listing_2_claims_neither_the_undone_nor_a_kept_file(run, client, undo_write_of):
     client.transaction().create("/shop", listing.encode("ab")).create("/shop/a", b"1").create("/shop/b", b"1").commit()
     client.set("/shop/b", b"program")

@@ -9,14 +9,14 @@ from tests.client.recipes.mirror_servers import CLOSED, address, apache, clients
 from tests.client.recipes.mirror_steps import run
 from tests.client.recipes.offering import give_turn, offer, push, reports
 from tests.waiting import until
-from zkstore.client import READ_ACL, Acl, connect, digest_acl
+from zkstore.client import READ_ACL, connect, digest_acl
+from zkstore.client.recipes import report_group
 from zkstore.client.recipes.deploy_target import AbstainError, DeployTarget
 from zkstore.client.recipes.readings import Readings
 from zkstore.deploy.formats import trials
 from zkstore.deploy.formats.reports import Kind, Verdict
 from zkstore.deploy.formats.trials import Change, TrialStep
 from zkstore.errors import NoAuthError
-from zkstore.model.acl import READ
 
 # ruff: noqa: F811
 
@@ -204,38 +204,33 @@ def test_a_report_in_a_new_session_has_the_present_readers_of_its_group(shared):
     run(main, "trio")
 
 
-def test_a_new_group_below_an_open_parent_admits_the_logins_of_the_path_but_no_stranger(shared):
+def test_a_target_of_a_closed_path_waits_for_the_push_whose_group_admits_its_readers_but_no_stranger(shared):
     async def main():
-        async with clients(shared.address) as (stranger, first, _):
-            others = digest_acl("second", "pw", "r") + digest_acl("deploy", "pw", "rw")
-            await first.add_auth("digest", b"first:pw")
-            await first.create(
-                "/t", acl=(*digest_acl("first", "pw", "ra"), *others, *READ_ACL, Acl(READ, "ip", "127.0.0.1"))
-            )
-            servers = shared.address + stranger._chroot.prefix
-            async with running(first) as one, connect(servers, auth=[("digest", b"second:pw")]) as second:
-                assert await one.is_stored_in(await first.session_lease())
-                async with running(second) as other:
-                    assert await other.is_stored_in(await second.session_lease())
-                    assert len(await reports(stranger)) == 2
-                assert set(digest_acl("deploy", "pw", "cdrw")) < set((await first.get_acl("/hosts"))[0])
-                with pytest.raises(NoAuthError):
-                    await stranger.create("/hosts/visitor")
+        async with clients(shared.address) as (stranger, host, _):
+            await host.add_auth("digest", b"web:pw")
+            await host.create("/t", acl=(*digest_acl("web", "pw", "r"), *digest_acl("deploy", "pw", "rwa"), *READ_ACL))
+            servers, said = shared.address + stranger._chroot.prefix, []
+            async with running(host, said=said), connect(servers, auth=[("digest", b"deploy:pw")]) as pusher:
+                await until(lambda: "the next push with --report creates it" in str(said))
+                assert await stranger.exists("/hosts") is None
+                assert await report_group.make_for_push(pusher, "/hosts", "/t")
+                async with pusher.mirror("/hosts") as group:
+                    await until(lambda: any("member_" in path for path in group.snapshot()))
+                await pusher.create("/hosts/trials/offer")
+                for client, path in ((stranger, "/hosts/visitor"), (host, "/hosts/trials/forged")):
+                    with pytest.raises(NoAuthError):
+                        await client.create(path)
 
     run(main, "trio")
 
 
-@pytest.mark.parametrize("rights", ["rw", "rwa"])
-def test_a_new_group_shows_its_digests_only_to_a_writer_who_sees_those_of_the_path(shared, rights):
+def test_a_target_with_a_login_opens_no_group_for_a_path_that_may_yet_be_closed(shared):
     async def main():
-        async with clients(shared.address) as (writer, host, _):
+        async with clients(shared.address) as (stranger, host, _):
             await host.add_auth("digest", b"web:pw")
-            await writer.add_auth("digest", b"deploy:pw")
-            await host.create("/t", acl=digest_acl("web", "pw") + digest_acl("deploy", "pw", rights))
             async with running(host) as target:
-                assert await target.is_stored_in(await host.session_lease())
-                acl, _ = await writer.get_acl("/hosts")
-                assert (set(digest_acl("web", "pw")) < set(acl)) is ("a" in rights)
+                assert not await target.is_stored_in(await host.session_lease())
+                assert await stranger.exists("/hosts") is None
 
     run(main, "trio")
 

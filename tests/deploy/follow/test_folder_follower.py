@@ -492,7 +492,7 @@ def test_in_a_group_with_hidden_digests_a_login_protects_the_one_report(
     run(main, "asyncio")
 
 
-def test_a_deleted_group_comes_back_closed_to_strangers_but_a_deleted_chroot_stays_away(
+def test_a_deleted_group_comes_back_with_its_parents_acl_but_a_deleted_chroot_stays_away(
     address: str, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def main() -> None:
@@ -505,7 +505,7 @@ def test_a_deleted_group_comes_back_closed_to_strangers_but_a_deleted_chroot_sta
                 (name,) = await reader.children("/reports")
                 await reader.transaction().delete(f"/reports/{name}").delete("/reports").commit()
                 await running.reports((await writer.set("/t/a", b"2")).mzxid)
-                assert public_perms((await writer.get_acl("/reports"))[0]) == READ
+                assert (await writer.get_acl("/reports"))[0] == (await writer.get_acl("/"))[0]
                 (name,) = await writer.children("/reports")
                 deletes = outer.transaction()
                 for path in (f"/reports/{name}", "/reports", "/t/a", "/t/b", "/t", ""):
@@ -527,7 +527,7 @@ def test_a_follower_that_cannot_pass_on_the_parents_acl_makes_no_group_and_keeps
             await reader.add_auth("digest", b"web:pw")
             await writer.create("/shop", acl=digest_acl("web", "pw", "rc") + digest_acl("deploy", "pw"))
             async with follower(writer, reader, tmp_path, group="/shop/reports") as running:
-                await running.says("Create it with `zkstore shell create`")
+                await running.says("the next push with --report creates it")
                 await running.has(a="1", b="1")
                 assert await reader.children("/shop") == []
 

@@ -24,7 +24,7 @@ class Fleet:
 
     def __init__(self, *targets, count=0):
         self.targets = {each.id: each for each in targets}
-        self.rounds = Rounds("/shop", CHANGED, count)
+        self.rounds = Rounds(CHANGED, {"/shop": count})
         self.turns = {}
         self.asks = []
 
@@ -58,6 +58,10 @@ def changes_for(each):
     return each.path == "/shop/b/file" or (each.kind is Kind.FOLLOWER and each.path in PATHS[:3])
 
 
+def is_last_step(step, each):
+    return step is TrialStep.SWITCH or each.kind is Kind.PROGRAM
+
+
 @given(fleets())
 def test_a_good_offer_is_checked_by_all_whose_files_change_and_then_run_once_by_each_such_follower(fleet):
     concerned = [each for each in fleet.targets.values() if changes_for(each)]
@@ -83,7 +87,7 @@ def test_a_good_offer_is_checked_by_all_whose_files_change_and_then_run_once_by_
 
 
 @given(fleets(), st.data())
-def test_whatever_the_targets_do_a_trial_passes_only_without_an_unexcused_failure_or_a_lost_host(fleet, data):
+def test_whatever_the_targets_do_a_trial_passes_only_without_a_failure_a_lost_host_or_an_untried_file(fleet, data):
     sick = {name for name in fleet.targets if data.draw(st.integers(0, 5)) == 0}
     deeds = st.sampled_from([Verdict.PASSED] * 12 + [Verdict.FAILED, Verdict.ABSTAINS, "leaves"])
     done = []
@@ -102,7 +106,14 @@ def test_whatever_the_targets_do_a_trial_passes_only_without_an_unexcused_failur
         if (deed is Verdict.FAILED and not (each.id in sick and (step, each.path) in vouched))
         or (deed == "leaves" and step is TrialStep.SWITCH)
     ]
-    assert isinstance(decision, Stop if bad else Commit)
+    asked = fleet.asks[0].targets if fleet.asks else []
+    tried = {each.path for step, each, deed in done if deed is Verdict.PASSED and is_last_step(step, each)}
+    skipped = [
+        path
+        for path in CHANGED
+        if any(path.startswith(each.path) for each in asked) and not path.startswith(tuple(tried))
+    ]
+    assert isinstance(decision, Stop if bad or skipped else Commit)
     assert {each.id for each in bad} <= {each.id for ask in fleet.asks[-1:] for each in ask.targets}
     checked = {each.id for step, each, deed in done if step is TrialStep.CHECK and deed is Verdict.PASSED}
     switched = [each.id for wave in fleet.rounds.waves for each in wave]
@@ -178,12 +189,17 @@ def test_a_latecomer_gets_no_turn_but_counts():
     assert fleet.decide() == Stop(["only 1 of 2 hosts remain"])
 
 
-def test_only_the_refusal_of_a_program_stops_a_trial_even_if_its_worker_has_left_since():
+def test_one_of_a_programs_workers_must_pass_and_a_refusal_counts_even_if_its_worker_has_left_since():
     workers = [target(name, "/shop/a/file", Kind.PROGRAM)._replace(host="api") for name in "abc"]
     fleet = Fleet(*workers, count=1)
     fleet.decide()
+    assert fleet.decide(is_overdue=True) == Stop(["no host of /shop/a/file has tried it", trial_plan.AT_ONCE])
+
+    fleet = Fleet(*workers, count=1)
+    fleet.decide()
+    fleet.answer("a")
     assert fleet.decide(is_overdue=True) == Commit()
-    assert set(fleet.rounds.untried()) == CHANGED
+    assert fleet.rounds.untried() == ["/shop/b/file"]
 
     fleet = Fleet(*workers, count=1)
     fleet.decide()
@@ -191,6 +207,18 @@ def test_only_the_refusal_of_a_program_stops_a_trial_even_if_its_worker_has_left
     assert fleet.decide() == Wait()
     fleet.targets.clear()
     assert fleet.decide() == Stop(["api: why (it was failing before, too)"])
+
+
+def test_a_file_that_only_a_follower_without_turns_follows_stops_the_trial():
+    fleet = Fleet(target("new", "/shop/a"), target("old", "/shop/b")._replace(id=""), count=2)
+    fleet.pass_round()
+    fleet.pass_round()
+    assert fleet.decide().reasons[:2] == ["no host of /shop/b has tried it", "old takes no part in trials; upgrade it"]
+
+
+def test_a_follower_that_may_not_read_its_path_is_no_host():
+    locked_out = target("a")._replace(problem="it may not read /shop")
+    assert trial_plan.shortage([locked_out, target("b")], {"/shop": 2}) == ("/shop", 1, 2)
 
 
 def test_a_host_is_back_once_its_answer_is_gone_or_belongs_to_the_next_push():

@@ -20,7 +20,7 @@ from zkstore.client.operations import Operations
 from zkstore.client.recipes.mirror import Mirror
 from zkstore.client.recipes.mirror_sources import Notifier
 from zkstore.client.recipes.protected import RecipeClient, in_any_session, retry
-from zkstore.client.recipes.report_group import ReportZnode
+from zkstore.client.recipes.report_group import MissingGroupError, ReportZnode
 from zkstore.client.session_lease import SessionLease
 from zkstore.client.transaction import in_batches
 from zkstore.deploy.formats import listing, trial_listing, trials
@@ -162,6 +162,7 @@ class DeployTarget:
 
     async def _keep_reporting(self) -> None:
         while True:
+            is_group_missing = False
             try:
                 await self._client.session_lease()
                 async with ReportZnode(self._client, self._group, self._path, self.report.encode()) as znode:
@@ -171,7 +172,19 @@ class DeployTarget:
                     self._say(f"cannot report in {self._group}, so no push waits for it: {error}; still trying")
                 self._is_stored, self._refusal = False, str(error)
                 self.moved.notify()
-            await anyio.sleep(_REFUSED_RETRY_S)
+                is_group_missing = isinstance(error, MissingGroupError)
+            with anyio.move_on_after(_REFUSED_RETRY_S):
+                if not (is_group_missing and await self._has_group_appeared()):
+                    await anyio.sleep_forever()
+
+    async def _has_group_appeared(self) -> bool:
+        """Wait for the group, since the push that creates it begins its trial right away."""
+        with suppress(RequestError):
+            async with self._client.mirror(self._group)._down_to(0) as mirror:
+                async for snapshot in mirror.snapshots():
+                    if self._group in snapshot.znodes:
+                        return True
+        return False
 
     async def _keep_stored(self, znode: ReportZnode) -> None:
         while True:

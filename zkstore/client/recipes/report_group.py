@@ -1,4 +1,4 @@
-"""Keeps a target's report in its group. Both get no more access than their parents give."""
+"""Keeps a target's report in its group. A target or a push may create that group, but neither guesses an ACL."""
 
 from contextlib import suppress
 from functools import partial
@@ -7,17 +7,25 @@ from typing import Final, override
 from zkstore.client import new_acls
 from zkstore.client.acls import CREATOR_ACL
 from zkstore.client.operations import Operations
-from zkstore.client.parents import acl_of_parents
 from zkstore.client.recipes.protected import RecipeClient, retry
 from zkstore.client.recipes.registration import Registration
 from zkstore.client.session_lease import SessionLease
+from zkstore.deploy.formats import group_acls, trials
 from zkstore.errors import InvalidAclError, NoAuthError, NodeExistsError, NoNodeError
-from zkstore.model.acl import CREATE, DELETE, OPEN_ACL, READ, READ_ACL, WRITE, Acl, is_hidden
+from zkstore.model.acl import CREATE, OPEN_ACL, READ, READ_ACL, WRITE, Acl, is_hidden
 from zkstore.model.public import public_perms
 from zkstore.model.text_paths import child_of, parent_of
 
 _PREFIX: Final = "member_"
 _OWN: Final = CREATOR_ACL + READ_ACL  # A follower does not know the login of the push.
+
+
+class MissingGroupError(NoAuthError, code=NoAuthError.code, name=NoAuthError.name):
+    """A target may not create its group, or should not."""
+
+    def __init__(self, group: str) -> None:
+        reason = "it is missing, and its parent's ACL does not fit; the next push with --report creates it"
+        super().__init__(group, reason=reason)
 
 
 class ReportZnode(Registration):
@@ -68,42 +76,61 @@ async def _protect(client: Operations, report: str) -> None:
 
 
 async def _make_group(client: Operations, group: str, followed: str) -> None:
-    """Create a missing group and its parents, but no chroot. Raises RequestError."""
+    """Create a missing group and its parents with their parent's ACL, but no chroot. Raises RequestError."""
     try:
         while missing := await new_acls.missing_parents(client, child_of(group, _PREFIX)):
+            acl = await new_acls.acl_below(client, parent_of(missing[0]))
+            if group_acls.admits_strangers(acl) and await _may_be_closed(client, followed):
+                raise MissingGroupError(group)
             with suppress(NodeExistsError):  # Another follower was quicker, perhaps only with a parent.
-                await _create_group(client, missing, followed)
+                await _create(client, dict.fromkeys(missing, acl))
     except new_acls.MissingChrootError as error:
         raise NoNodeError(group, reason=str(error)) from None
     except new_acls.AclNeededError, NoAuthError, InvalidAclError:
-        raise NoAuthError(
-            group,
-            reason="it is missing, and this follower cannot create it with its parent's ACL. Create it with `zkstore"
-            " shell create` and an ACL that lets the followers read and create, and the push read",
-        ) from None
+        raise MissingGroupError(group) from None
 
 
-async def _create_group(client: Operations, paths: list[str], followed: str) -> None:
-    parent = parent_of(paths[0])
-    if public_perms(await new_acls.acl_of(client, parent)) & (READ | CREATE) == READ | CREATE:
-        for acl in (_OWN + await _entries_for_users_of(client, followed), _OWN):
-            with suppress(InvalidAclError):  # Without a login, nothing sets this follower apart from other clients.
-                return await _create(client, dict.fromkeys(paths, acl_of_parents(_OWN)) | {paths[-1]: acl})
-    return await _create(client, dict.fromkeys(paths, await new_acls.acl_below(client, parent)))
+async def _may_be_closed(client: Operations, followed: str) -> bool:
+    """A path that is not there yet may get any ACL. But a target without a login expects an open one."""
+    nearest = await _nearest_existing(client, followed)
+    if group_acls.is_closed(await new_acls.acl_of(client, nearest)):
+        return True
+    return nearest != followed and any(each.scheme != "ip" for each in await client._identities() or ())
 
 
-async def _entries_for_users_of(client: Operations, followed: str) -> tuple[Acl, ...]:
-    """Return the entries that admit the other hosts and the pushers: the logins that may read or write `followed`.
+async def make_for_push(client: Operations, group: str, path: str) -> bool:
+    """Create what is missing of a group and its `trials`. Return whether the group itself was missing.
 
-    The right `a` shows the others' digests, so a pusher gets it only if it has it there.
+    Raises RequestError, and AclNeededError if an ACL that it needs is hidden.
     """
-    acl = (await new_acls.acls_of(client, [followed])).get(followed, ())
-    logins = [entry for entry in acl if entry.scheme not in ("world", "ip") and not is_hidden(entry)]
-    return tuple(
-        entry._replace(perms=entry.perms | CREATE | DELETE if entry.perms & WRITE else READ | CREATE)
-        for entry in logins
-        if entry.perms & READ
-    )
+    place = trials.place_of(group)
+    while not await new_acls.exists(client, place):
+        missing = await new_acls.missing_parents(client, place)
+        with suppress(NodeExistsError):  # A follower or another push was quicker.
+            await _create(client, await _acls_for_push(client, group, missing, await _nearest_existing(client, path)))
+            return bool(missing)
+    return False
+
+
+async def _acls_for_push(client: Operations, group: str, missing: list[str], path: str) -> dict[str, tuple[Acl, ...]]:
+    """Return the ACL of each znode to create: the `missing` ones down to the group, and `trials`."""
+    place = trials.place_of(group)
+    of_existing_group = () if missing else await new_acls.acl_of(client, group)
+    is_open_group = not missing and group_acls.admits_strangers(of_existing_group)
+    if is_open_group or not group_acls.is_closed(await new_acls.acl_of(client, path)):
+        created = [*missing, place]
+        return dict.fromkeys(created, await new_acls.acl_below(client, parent_of(created[0])))
+    of_path = await new_acls.acl_below(client, path)
+    acls = dict.fromkeys([*missing, place], group_acls.of_trials(of_path, of_existing_group))
+    if missing:
+        acls[group] = group_acls.of_group(of_path)
+    return acls
+
+
+async def _nearest_existing(client: Operations, path: str) -> str:
+    while path != "/" and not await new_acls.exists(client, path):
+        path = parent_of(path)
+    return path
 
 
 async def _create(client: Operations, acls: dict[str, tuple[Acl, ...]]) -> None:

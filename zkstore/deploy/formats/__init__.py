@@ -5,6 +5,8 @@ Start with `listing`, the value of a pushed folder. `pushed_versions` tells from
 
 `reports` has what each host says that it runs, and `report_table` judges the reports against the files.
 
+`group_acls` says who may report and offer.
+
 `trials` has the znodes of a trial, and `trial_listing` the rewrite that proves who has made an offer. `json_values`
 reads JSON that anybody may have written.
 """

@@ -46,7 +46,7 @@ class Record(NamedTuple):
     """A trial.
 
     Attributes:
-        path: the PATH of the push.
+        path: the PATH of the push, or the topmost parent that it creates.
         changes: each file that the push writes, each folder that it creates, and each znode that it deletes. All are
             at or below `path`. There are none while the push waits for others.
         pushed: the label and the time that the push will write, which a follower reports while it runs the offer.

@@ -15,6 +15,7 @@ from zkstore.client.recipes.mirror_copy import Znode
 from zkstore.deploy.formats import listing
 from zkstore.deploy.formats.listing import Header
 from zkstore.deploy.formats.trials import Change
+from zkstore.deploy.push.push_fleets import PushFleets
 from zkstore.deploy.push.pushed_tree import PushedTree, name_of
 from zkstore.model.text_paths import child_of, parent_of
 
@@ -47,15 +48,14 @@ class Stamp(NamedTuple):
     """What a push notes in each listing that it writes.
 
     Attributes:
-        group: that of its hosts, with any chroot. With None, a listing keeps the one that it has.
-        names_group: the user has given the group, so the top's listing gets it even if no file changes.
+        group, wait: the options `--report`, with any chroot, and `--wait`; see `push_fleets`.
         is_forced: the user has given `--at-once`, so the listings get the time even if no file changes.
     """
 
     label: str | None = None
     time_ms: int | None = None
     group: str | None = None
-    names_group: bool = False
+    wait: int | None = None
     is_forced: bool = False
 
 
@@ -112,7 +112,7 @@ class Plan:
 
     Attributes:
         upgrades: writes that may take the place of an unchanged folder's check: listing 2 for listing 1, a
-            subfolder's mark, and the stamp for the top.
+            subfolder's mark, a new group for the copy of an old one, and the stamp for the top.
         released: the shared files that have left the folder, but stay, because somebody else has changed them.
         unpushed: the topmost other znodes that are not in the folder, without ephemerals.
     """
@@ -193,6 +193,7 @@ class _Planner:
         self._tree = tree
         self._choices = choices
         self._stamp = stamp
+        self._fleets = PushFleets(tree, stamp.group, stamp.wait)
         self._plan = Plan()
         self._folders: defaultdict[str, _Folder] = defaultdict(_Folder)
         self._deleted: set[str] = set()
@@ -363,7 +364,8 @@ class _Planner:
             has_new_marks = _with_folders_unmarked(folder.marks) != _with_folders_unmarked(included)
             is_written = folder.is_changed or folder.claims_a_file or has_new_marks or self._tree.is_put_back(path)
             is_outdated = found.is_version_1 or path == self._tree.top or folder.marks != included
-            if is_outdated and before and not is_written:
+            has_old_group = found.header and found.header.group not in (None, self._fleet_fields(path)[0])
+            if (is_outdated or has_old_group) and before and not is_written:
                 self._plan.upgrades[path] = write
         self._plan.steps.append(write if is_written else Operation(Verb.CHECK, path, old))
 
@@ -382,10 +384,20 @@ class _Planner:
     def _listing_of(self, path: str, marks: Mapping[str, str]) -> bytes | None:
         if not self._choices.has_listings:
             return None
-        old, found, stamp = self._tree.znodes.get(path), self._tree.listing(path), self._stamp
-        group = stamp.group or (found.header.group if found and found.header else None)
-        header = Header.after_write(old and old.stat)._replace(label=stamp.label, time_ms=stamp.time_ms, group=group)
-        return listing.encode_version_2(marks, header)
+        old, stamp = self._tree.znodes.get(path), self._stamp
+        group, wait = self._fleet_fields(path)
+        header = Header.after_write(old and old.stat)._replace(label=stamp.label, time_ms=stamp.time_ms)
+        return listing.encode_version_2(marks, header._replace(group=group, wait=wait))
+
+    def _fleet_fields(self, path: str) -> tuple[str | None, int | None]:
+        """Return the `group` and the `wait` of a folder's next listing."""
+        fleet, found = self._fleets.at(path), self._tree.listing(path)
+        if fleet is None:
+            return None, None
+        was_named = found and found.header and found.header.wait is not None
+        if fleet.path == path and (was_named or fleet == self._fleets.named):
+            return fleet.group, fleet.host_count
+        return fleet.group, None
 
     # --- what belongs to others -------------------------------------------------------------------
 

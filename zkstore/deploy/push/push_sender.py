@@ -12,17 +12,19 @@ from zkstore import errors
 from zkstore.client import new_acls, report_reading
 from zkstore.client.client import Client
 from zkstore.client.retrying import TRANSIENT_ERRORS
-from zkstore.client.transaction import request_bytes
+from zkstore.client.transaction import Transaction, request_bytes
 from zkstore.deploy.formats import listing
-from zkstore.deploy.formats.fleets import Fleets
+from zkstore.deploy.formats.fleets import Fleet
 from zkstore.deploy.formats.pushed_versions import Listings, PushedVersion
 from zkstore.deploy.formats.report_table import Subtree
 from zkstore.deploy.formats.trials import Change
 from zkstore.deploy.push import push_acls, push_plan, push_txn, tree_reading
+from zkstore.deploy.push.push_fleets import PushFleets
 from zkstore.deploy.push.push_plan import Choices, Content, Operation, Plan, Stamp, Verb
 from zkstore.deploy.push.push_txn import Pusher, Txn
 from zkstore.deploy.push.pushed_tree import PushedTree
 from zkstore.model.acl import Acl
+from zkstore.model.text_paths import ancestors
 from zkstore.restoring import pipelining
 
 TXN_BYTES_MAX: Final = 1_000_000
@@ -66,25 +68,38 @@ type Guard = Callable[[Prepared], Awaitable[None]]
 """Sees each plan that is about to be committed, and may add refusals to it, or checks to its txn."""
 
 
-async def run(client: Client, push: Push, *, applies: bool, guard: Guard | None = None) -> Prepared:
-    """Plan a push. With `applies`, also commit it unless the plan is refused. Raises ClientError and RequestError."""
+async def run(
+    client: Client,
+    push: Push,
+    *,
+    applies: bool,
+    unless: Callable[[Prepared], bool] = lambda _: False,
+    guard: Guard | None = None,
+) -> Prepared:
+    """Plan a push. With `applies`, also commit it, if the plan is not refused and `unless` does not hold it back.
+
+    Raises ClientError and RequestError.
+    """
     if reserved := next((path for path in push.wanted if tree_reading.is_reserved(client, path)), None):
         raise errors.ClientError(f"{reserved} belongs to the servers; push to another path")
     unanswered: Prepared | None = None
     with anyio.CancelScope() as outage:
-        client.in_background(partial(_cancel_in_long_outage, client, outage))
+        client.in_background(partial(cancel_in_long_outage, client, outage))
         for _ in range(ATTEMPTS_MAX):
             sent = None
             try:
                 prepared = await _prepare(client, push)
-                if guard and prepared.plan.writes and not prepared.plan.is_refused:
+                if unanswered and not (prepared.plan.writes or prepared.plan.is_refused):
+                    return unanswered
+                is_held_back = not applies or unless(prepared)
+                if guard and prepared.plan.writes and not (prepared.plan.is_refused or is_held_back):
                     await guard(prepared)
-                if prepared.plan.is_refused or not applies:
+                if prepared.plan.is_refused or is_held_back:
                     if unanswered:
                         prepared.plan.refusals.append("an earlier attempt got no reply, and may have been applied")
                     return prepared
                 if not prepared.plan.writes:
-                    return unanswered or prepared
+                    return prepared
                 sent = prepared
                 await prepared.txn.transaction.commit()
                 return prepared
@@ -99,15 +114,34 @@ async def run(client: Client, push: Push, *, applies: bool, guard: Guard | None 
     else:
         gave_up = errors.ClientError(f"{ATTEMPTS_MAX} attempts failed: {failure}")
     if unanswered:
-        size = request_bytes(unanswered.txn.transaction)
         gave_up.add_note("the txn got no reply; to see whether it was applied, run this again without --apply")
-        gave_up.add_note(f"it has {size:,} bytes; a server closes the connection if that exceeds its jute.maxbuffer")
+        gave_up.add_note(f"it has {size_hint(unanswered.txn.transaction)}")
     raise gave_up
+
+
+def size_hint(unanswered: Transaction) -> str:
+    """Name the usual reason why a txn gets no reply again and again."""
+    return f"{request_bytes(unanswered):,} bytes; a server closes the connection if that exceeds its jute.maxbuffer"
 
 
 def changes_of(push: Push, prepared: Prepared) -> dict[str, Change]:
     """Return the writes that change what a follower has. A folder's new listing is none."""
     return push_plan.changes_of(push.wanted, prepared.tree, prepared.plan)
+
+
+def fleets_of(push: Push, prepared: Prepared) -> PushFleets:
+    return PushFleets(prepared.tree, push.stamp.group, push.stamp.wait)
+
+
+def needed_fleets(push: Push, prepared: Prepared) -> set[Fleet]:
+    """Return the fleets whose hosts must be there before a plan is written."""
+    return fleets_of(push, prepared).needed(changes_of(push, prepared))
+
+
+def covered_fleets(push: Push, prepared: Prepared) -> set[Fleet]:
+    """Return the fleets of all pushed files, changed or not. An earlier push may be about to change any of them."""
+    folders = [path for path, content in push.wanted.items() if not isinstance(content, bytes)]
+    return fleets_of(push, prepared).covered([*folders, *changes_of(push, prepared)])
 
 
 async def read_subtree(client: Client, push: Push) -> Subtree:
@@ -124,7 +158,7 @@ async def read_subtree(client: Client, push: Push) -> Subtree:
 async def failing_in_long_outage(client: Client) -> AsyncIterator[None]:
     """Raise ClientError from a block of reads once the client has had no server for a minute."""
     with anyio.CancelScope() as outage:
-        client.in_background(partial(_cancel_in_long_outage, client, outage))
+        client.in_background(partial(cancel_in_long_outage, client, outage))
         yield
     if outage.cancelled_caught:
         raise _outage_error(client)
@@ -134,7 +168,7 @@ def _outage_error(client: Client) -> errors.ClientError:
     return errors.ClientError(f"no server has answered for {_OUTAGE_S_MAX} s ({client.failure})")
 
 
-async def _cancel_in_long_outage(client: Client, scope: anyio.CancelScope) -> None:
+async def cancel_in_long_outage(client: Client, scope: anyio.CancelScope) -> None:
     """Requests wait for a connection for ever, and a push that comes back much later would replace newer ones."""
     async for state in client.states():
         scope.deadline = math.inf if state.is_connected else min(scope.deadline, anyio.current_time() + _OUTAGE_S_MAX)
@@ -143,6 +177,7 @@ async def _cancel_in_long_outage(client: Client, scope: anyio.CancelScope) -> No
 async def _prepare(client: Client, push: Push) -> Prepared:
     tree = PushedTree(push.top, has_listings=push.choices.has_listings)
     await tree_reading.read(client, tree, partial(push_plan.needs_children, push.wanted, tree, push.choices))
+    tree.above = await report_reading.read_each(client, ancestors(push.top))
     await _require_same_listings(client, tree)
     plan = _plan(push, tree)
     if push.top not in tree.znodes:
@@ -153,7 +188,7 @@ async def _prepare(client: Client, push: Push) -> Prepared:
     files = {path for path, content in push.wanted.items() if isinstance(content, bytes)}
     access = await push_acls.decide(client, plan.steps, push.acl, files=files, closed=push.closed)
     plan.refusals += access.refusals
-    if access.refusals or not (plan.writes or _lacks_group(push, tree)):
+    if access.refusals or not (plan.writes or _names_another_fleet(push, tree)):
         return Prepared(plan, access, Txn(client.transaction()), tree)
 
     shared = [path for path in (*tree.znodes, *access.acls) if path in files and path in push.choices.shared]
@@ -187,9 +222,9 @@ def _plan(push: Push, tree: PushedTree) -> Plan:
     return push_plan.plan(push.wanted, tree, push.choices, stamp)
 
 
-def _lacks_group(push: Push, tree: PushedTree) -> bool:
-    fleet = Fleets(tree.znodes).at(push.top)
-    return push.stamp.names_group and (fleet and fleet.group) != push.stamp.group
+def _names_another_fleet(push: Push, tree: PushedTree) -> bool:
+    fleets = PushFleets(tree, push.stamp.group, push.stamp.wait)
+    return bool(fleets.first or fleets.replacement)
 
 
 async def _with_upgrades(client: Client, plan: Plan, pusher: Pusher) -> list[Operation]:

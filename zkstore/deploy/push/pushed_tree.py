@@ -17,6 +17,7 @@ class PushedTree:
 
     Attributes:
         znodes: those that were read, parents first.
+        above: the readable ones above the top.
         unreadable: the paths of those that the user may not read.
         opened: the paths of those whose children were read.
     """
@@ -25,9 +26,10 @@ class PushedTree:
         """Without `has_listings`, no name counts as listed."""
         self.top = top
         self.znodes: dict[str, Znode] = {}
+        self.above: dict[str, Znode] = {}
         self.unreadable: set[str] = set()
         self.opened: list[str] = []
-        self._has_listings = has_listings
+        self.has_listings = has_listings
         self._children: defaultdict[str, list[str]] = defaultdict(list)
         self._listings: dict[str, Listing | None] = {}
 
@@ -48,7 +50,7 @@ class PushedTree:
         """Return the listing that a znode holds, if any. Raises ListingVersionError, as all methods below do."""
         if path not in self._listings:
             znode = self.znodes.get(path)
-            self._listings[path] = listing.parse_to_rewrite(path, znode.data) if znode and self._has_listings else None
+            self._listings[path] = listing.parse_to_rewrite(path, znode.data) if znode and self.has_listings else None
         return self._listings[path]
 
     def mark(self, path: str) -> str | None:

@@ -1,8 +1,9 @@
 """Runs a push that its hosts try first. `trial_plan` decides, and `trial_znodes` writes.
 
     state       waits for                       then            or else
-    GATHERING   enough hosts in the group       QUEUED          WRITING if nobody can try it; STOPPED at the timeout
-    QUEUED      the end of earlier pushes       TRYING          as for GATHERING, since hosts may have left
+    PREPARING   the group and its `trials`      QUEUED          WRITING if it need not wait; STOPPED without rights
+    QUEUED      the end of earlier pushes       GATHERING       STOPPED if a push with --at-once ends it
+    GATHERING   enough hosts in the group       TRYING          WRITING if nobody follows it; STOPPED at the timeout
     TRYING      the answers of each round       WRITING         STOPPED if `trial_plan` says so, or a znode changes
     WRITING     the commit                      ENDED           STOPPED if the plan is no longer the tried one
     STOPPED     the hosts' way back             ENDED
@@ -15,48 +16,49 @@ import time
 from collections.abc import Callable
 from contextlib import AsyncExitStack, suppress
 from enum import Enum, auto
+from functools import partial
 from itertools import batched
-from typing import Final, NamedTuple, Protocol
+from typing import Final, Protocol
 
 import anyio
 
 from zkstore import errors
-from zkstore.client import internals, report_reading
+from zkstore.client import internals, new_acls, report_reading
 from zkstore.client.client import Client
+from zkstore.client.recipes import report_group
 from zkstore.client.report_reading import LiveGroup
-from zkstore.client.retrying import SESSION_ERRORS
-from zkstore.deploy.formats import reports, trials
+from zkstore.client.retrying import SESSION_ERRORS, TRANSIENT_ERRORS
+from zkstore.client.session_lease import SessionLease
+from zkstore.deploy.formats import trial_listing, trials
+from zkstore.deploy.formats.fleets import Fleet
 from zkstore.deploy.formats.reports import Report
 from zkstore.deploy.formats.trials import Change, TrialStep
 from zkstore.deploy.push import push_sender
 from zkstore.deploy.push.push_sender import Prepared, Push
 from zkstore.deploy.push.push_txn import Pusher
-from zkstore.deploy.trial import trial_plan, trial_znodes
-from zkstore.deploy.trial.trial_plan import Ask, Commit, Rounds, Stop, Wait
-from zkstore.deploy.trial.trial_znodes import AT_ONCE, ENDED, StoppedError, TrialZnodes
+from zkstore.deploy.trial import earlier_pushes, trial_plan
+from zkstore.deploy.trial.trial_plan import AT_ONCE, Ask, Commit, Counts, Rounds, Stop, Wait
+from zkstore.deploy.trial.trial_znodes import ENDED, StoppedError, TrialZnodes
+from zkstore.model.text_paths import is_within
 
 _QUIET_WAIT_S: Final = 2.0  # A follower that was started with the push needs about this long to report.
 _TURNS_IN_TXN_MAX: Final = 500
+_CHANGED: Final = "the znodes have changed during the trial; push again"
+_PARTS_ADVICE: Final = "push each part by itself, or leave the others out with --exclude"
+_FEWER_ADVICE: Final = "if that path has fewer hosts now, or another group, push to it with --wait or --report"
 _UNREADABLE_ADVICE: Final = (
     "a report gets its group's readers when the host joins; if you were added later, restart each follower in turn"
 )
 
 
 class TrialState(Enum):
-    GATHERING = auto()
+    PREPARING = auto()
     QUEUED = auto()
+    GATHERING = auto()
     TRYING = auto()
     WRITING = auto()
     STOPPED = auto()
     ENDED = auto()
-
-
-class TrialOptions(NamedTuple):
-    """The group that tries a push, how many targets it must have, and the time for each round."""
-
-    group: str
-    count_min: int
-    timeout_s: float
 
 
 class TrialListener(Protocol):
@@ -67,45 +69,79 @@ class TrialListener(Protocol):
     def on_round(self, step: TrialStep, targets: list[Report]) -> None: ...
 
 
+def needs_trial(push: Push, prepared: Prepared) -> bool:
+    """Return whether a plan must go through `Trial`. Nobody runs a new path yet, unless a fleet has one above it."""
+    if push.top not in prepared.tree.znodes and push_sender.fleets_of(push, prepared).remembered is None:
+        return False
+    return bool(push_sender.covered_fleets(push, prepared))
+
+
+async def has_hosts(client: Client, fleet: Fleet) -> bool:
+    """Return whether a fleet's hosts are there now, as far as the user can see."""
+    counts = {internals.chroot_of(client).to_server(fleet.path).decode(): fleet.host_count}
+    with suppress(errors.NoAuthError):
+        async with report_reading.watch_group(client, report_reading.group_of(client, fleet)) as live:
+            return trial_plan.shortage(live.targets.values(), counts) is None
+    return not fleet.host_count
+
+
+async def make_group(client: Client, group: str, path: str) -> bool:
+    """Create what is missing of a group for `path`. Return whether the group itself was. Raises StoppedError."""
+    try:
+        return await client.retry(report_group.make_for_push, client, group, path)
+    except errors.NoAuthError, errors.InvalidAclError, new_acls.AclNeededError:
+        raise StoppedError(
+            f"a trial needs {trials.place_of(group)}, which you cannot create from the ACL of {path}",
+            "name a group below a znode in which you may create, or let an admin push once with --report",
+            AT_ONCE,
+        ) from None
+
+
 class Trial:
     """One push with a trial. `new_client` returns a client that is not open yet, and never renews its session.
 
         async with Trial(...) as trial:
             try:
-                prepared = await trial.run()
+                prepared = await trial.run(first_plan)
             except StoppedError:
                 stragglers = await trial.wait_until_back()
+
+    `timeout_s` is the time for the hosts to gather, and for each round.
 
     Attributes:
         untried: after `run`, the changed files that no target has tried.
     """
 
     def __init__(
-        self, client: Client, new_client: Callable[[], Client], push: Push, hosts: TrialOptions, progress: TrialListener
+        self, client: Client, new_client: Callable[[], Client], push: Push, timeout_s: float, progress: TrialListener
     ) -> None:
         self._client = client
         self._new_client = new_client
         self._push = push
-        self._hosts = hosts
+        self._timeout_s = timeout_s
         self._progress = progress
         self._top = self._on_server(push.top)
         self._stack = AsyncExitStack()
         self._group: LiveGroup
+        self._group_path = ""  # as the client names it; "" while the push needs no group
+        self._is_group_new = False
+        self._outage = anyio.CancelScope()
         self._rounds: Rounds | None = None
         self._changed_by_others: list[str] = []
-        self.state = TrialState.GATHERING
+        self.state = TrialState.PREPARING
         self.untried: list[str] = []
 
     async def __aenter__(self) -> Trial:
+        self._client.in_background(partial(push_sender.cancel_in_long_outage, self._client, self._outage))
         return self
 
     async def __aexit__(self, *_: object) -> None:
         await self._stack.aclose()
 
-    async def run(self) -> Prepared:
-        """Try the push, and write it unless its plan is refused. Raises StoppedError, and as `pushing.run` does."""
+    async def run(self, first: Prepared) -> Prepared:
+        """Try the push, and write it unless it is refused. Raises StoppedError, and as `push_sender.run` does."""
         try:
-            prepared = await self._run()
+            prepared = await self._run(first)
         except StoppedError:
             self.state = TrialState.STOPPED
             raise
@@ -115,90 +151,166 @@ class Trial:
             self.state = TrialState.STOPPED  # The user must still learn whether the hosts are back.
             raise StoppedError(str(error)) from None
         self.state = TrialState.STOPPED if prepared.plan.is_refused else TrialState.ENDED
-        if not self._is_new(prepared):
-            self.untried = self._untried_files(prepared)
+        self.untried = self._untried_files(prepared)
         return prepared
 
-    async def wait_until_back(self) -> list[str]:
-        """After a stop or a refusal, wait for the followers that have switched. Describe those that are not well."""
-        stragglers = []
-        if (rounds := self._rounds) and rounds.waves:
-            await self._until(lambda: rounds.are_back(self._group.targets), self._hosts.timeout_s)
-            stragglers = rounds.stragglers(self._group.targets)
-        self.state = TrialState.ENDED
-        return stragglers
+    async def wait_until_back(self) -> list[str] | None:
+        """After a stop or a refusal, wait for the followers that have switched. Describe those that are not well.
 
-    async def _run(self) -> Prepared:
-        prepared = await push_sender.run(self._client, self._push, applies=False)
-        if prepared.plan.is_refused:
-            return prepared
-        if self._is_new(prepared) or not await self._gather(prepared):
-            return await self._write()
-        async with self._new_client() as own:
-            lease = await own.session_lease()
-            znodes = TrialZnodes(lease, self._hosts.group, self._push.top)
+        Return None if no server tells.
+        """
+        rounds = self._rounds
+        assert rounds is not None
+        with self._outage:
+            await self._until(lambda: rounds.are_back(self._group.targets), self._timeout_s)
+        self.state = TrialState.ENDED
+        if not (self._client.state.is_connected or rounds.are_back(self._group.targets)):
+            return None
+        return rounds.stragglers(self._group.targets)
+
+    def excluded_count(self) -> int:
+        """Return how many hosts follow only what the push excludes, so that it cannot tell what they have applied."""
+        if not self._group_path:
+            return 0
+        to_user = internals.chroot_of(self._client).to_user
+        below = (each for each in self._group.targets.values() if is_within(each.path, self._top))
+        excluded = (each for each in below if to_user(each.path.encode()) in self._push.choices.excluded)
+        return trial_plan.head_count(excluded, self._top)
+
+    async def _run(self, first: Prepared) -> Prepared:
+        async with push_sender.failing_in_long_outage(self._client):
+            await self._store_first_fleet(first)
+            must_queue = await self._open_group(first)
+        if not must_queue:
+            return await self._write_unqueued()
+        async with AsyncExitStack() as stack:
+            lease = await self._open_session(stack)
+            znodes = TrialZnodes(lease, self._group_path, self._push.top)
             with anyio.CancelScope() as session, suppress(*SESSION_ERRORS):
                 lease.on_end(session.cancel)
                 await self._queue(znodes)
-                offered = await self._offer(znodes)
-                if offered and offered.plan.is_refused:
-                    return offered
-                if offered:
-                    await self._go_through_rounds(znodes, offered)
+                planned = await self._offer(znodes)
+                if planned.plan.is_refused:
+                    return planned
+                if self.state is TrialState.TRYING:
+                    await self._go_through_rounds(znodes, planned)
                 self.state = TrialState.WRITING
             if self.state is not TrialState.WRITING:
                 raise StoppedError(ENDED)
             # Outside the scope, because a commit that was sent must be seen through.
-            return await self._commit(znodes, offered) if offered else await self._write()
+            return await self._commit(znodes, planned)
 
-    # --- GATHERING and QUEUED ---------------------------------------------------------------------
+    # --- PREPARING --------------------------------------------------------------------------------
 
-    async def _gather(self, prepared: Prepared) -> bool:
-        """Wait for enough hosts, and return whether the push needs a place in the queue."""
-        group = self._hosts.group
-        async with push_sender.failing_in_long_outage(self._client):
+    async def _store_first_fleet(self, prepared: Prepared) -> None:
+        """If only a written push stored it, the one after a failed trial would go out untried."""
+        top = self._push.top
+        for _ in range(push_sender.ATTEMPTS_MAX):
+            fleet = push_sender.fleets_of(self._push, prepared).first
+            if fleet is None or top not in prepared.tree.znodes or not self._changed(prepared):
+                return
+            data, stat = prepared.tree.znodes[top]
+            value = trial_listing.with_first_fleet(top, data, stat, fleet.group, fleet.host_count)
+            if value == data:  # It is somebody's own value, which only the commit may replace.
+                return
             try:
-                self._group = await self._stack.enter_async_context(report_reading.watch_group(self._client, group))
-            except errors.NoAuthError:
-                raise StoppedError(f"you may not read the group {group}", AT_ONCE) from None
-            if push_sender.changes_of(self._push, prepared):
-                await self._wait_for_hosts()
-            # Even a push that changes nothing queues, or an earlier one would replace it afterwards.
-            if not self._can_be_tried(prepared) and not self._earlier_pushes(math.inf):
-                return False
-            if await trial_znodes.has_place(self._client, group):
-                return True
-        self._progress.on_note(
-            f"there is no trial until {trials.place_of(group)} exists with all rights for you, and the right to read"
-            " for the hosts"
-        )
-        return False
+                stat = await self._client.set(top, value, version=stat.version)
+            except errors.NoAuthError:  # A user who may write only in subfolders still gets a trial.
+                return
+            except (*push_sender.RACES, *TRANSIENT_ERRORS):
+                prepared = await push_sender.run(self._client, self._push, applies=False)
+            else:
+                self._note_own_write(stat.mzxid)
+                return
+        raise StoppedError(f"others kept changing {top}, or the connection kept failing")
 
-    async def _wait_for_hosts(self) -> None:
-        quiet_s = min(_QUIET_WAIT_S, self._hosts.timeout_s)
-        if await self._until(lambda: not self._shortage(), quiet_s):
-            return
-        if quiet_s < self._hosts.timeout_s:
-            self._progress.on_note(f"waiting, because {self._shortage()}")
-        if not await self._until(lambda: not self._shortage(), self._hosts.timeout_s - quiet_s):
-            advice = [_UNREADABLE_ADVICE] if self._group.now.unreadable_count() else []
-            raise StoppedError(self._shortage(), *advice, AT_ONCE)
+    async def _open_group(self, prepared: Prepared) -> bool:
+        """Watch the push's group, and return whether the push needs a place in its queue."""
+        fleet = await self._fleet_to_queue_in(prepared)
+        if fleet is None:
+            return False
+        group = self._group_path = report_reading.group_of(self._client, fleet)
+        lack = None
+        try:
+            self._is_group_new = await make_group(self._client, group, fleet.path) and bool(self._changed(prepared))
+        except StoppedError as error:
+            lack = error
+        try:
+            self._group = await self._stack.enter_async_context(report_reading.watch_group(self._client, group))
+        except errors.NoAuthError:
+            raise StoppedError(f"you may not read the group {group}", AT_ONCE) from None
+        # Even a push that changes nothing queues, or an earlier one would replace it afterwards.
+        must_queue = self._is_group_new or not self._needs_no_trial(prepared) or bool(self._earlier_pushes(math.inf))
+        if must_queue and lack:
+            raise lack
+        return must_queue
 
-    def _shortage(self) -> str:
-        group, count, _ = self._hosts
-        if unreadable := self._group.now.unreadable_count():
-            return f"you may not read {unreadable} of the reports in {group}"
-        present = reports.head_count(trial_plan.related(self._group.targets, self._top))
-        return f"{group} has {present} of {count} hosts for {self._push.top}" if present < count else ""
+    async def _fleet_to_queue_in(self, prepared: Prepared) -> Fleet | None:
+        """A push waits in one queue. It must not overtake a push of its other files, which waits in another."""
+        needed = sorted(push_sender.needed_fleets(self._push, prepared))
+        if len({each.group for each in needed}) > 1:
+            parts = ", and ".join(f"those of {each.path} in {each.group}" for each in needed)
+            raise StoppedError(
+                f"a trial has one group, but the hosts report in several: {parts}", _PARTS_ADVICE, AT_ONCE
+            )
+        own = needed[0] if needed else push_sender.fleets_of(self._push, prepared).at(self._push.top)
+        by_group = {each.group: each for each in push_sender.covered_fleets(self._push, prepared)}
+        for group, fleet in sorted(by_group.items()):
+            if own and own.group == group:
+                continue
+            if earlier := await earlier_pushes.find(self._client, self._push, group):
+                if own:
+                    reason = f"the push to {earlier[0].path} is under way in {group}; push again when it has ended"
+                    raise StoppedError(reason, AT_ONCE)
+                own = fleet
+        return own
+
+    async def _open_session(self, stack: AsyncExitStack) -> SessionLease:
+        try:
+            own = await stack.enter_async_context(self._new_client())
+        except errors.ConnectionLossError:
+            if not self._client.state.is_connected:
+                raise
+            reason = "a trial needs a second connection, which no server accepts; see their maxClientCnxns and maxCnxns"
+            raise StoppedError(reason, AT_ONCE) from None
+        return await own.session_lease()
+
+    # --- QUEUED and GATHERING ---------------------------------------------------------------------
 
     async def _queue(self, znodes: TrialZnodes) -> None:
         self.state = TrialState.QUEUED
         await znodes.join_queue()
         await self._group.sync()
-        czxid = self._require_record(znodes)
-        if earlier := self._earlier_pushes(czxid):
+        if earlier := self._earlier_pushes(self._require_record(znodes)):
             self._progress.on_note(f"waiting for the push to {earlier[0]}")
-            await self._until(lambda: not self._earlier_pushes(czxid), math.inf)
+            await self._until(lambda: not self._earlier_pushes(self._require_record(znodes)), math.inf)
+        if self._is_group_new:  # Its hosts have waited for it, and there may be more of them than the push requires.
+            await anyio.sleep(min(_QUIET_WAIT_S, self._timeout_s))
+            await self._group.sync()
+
+    async def _wait_for_hosts(self, znodes: TrialZnodes, prepared: Prepared) -> None:
+        counts = self._counts(prepared)
+
+        def are_there() -> bool:
+            self._require_record(znodes)
+            return not self._shortage(counts)
+
+        quiet_s = min(_QUIET_WAIT_S, self._timeout_s)
+        if await self._until(are_there, quiet_s):
+            return
+        if quiet_s < self._timeout_s:
+            self._progress.on_note(f"waiting, because {self._shortage(counts)}")
+        if not await self._until(are_there, self._timeout_s - quiet_s):
+            advice = _UNREADABLE_ADVICE if self._group.now.unreadable_count() else _FEWER_ADVICE
+            raise StoppedError(self._shortage(counts), advice, AT_ONCE)
+
+    def _shortage(self, counts: Counts) -> str:
+        if counts and (unreadable := self._group.now.unreadable_count()):
+            return f"you may not read {unreadable} of the reports in {self._group_path}"
+        if short := trial_plan.shortage(self._group.targets.values(), counts):
+            path = internals.chroot_of(self._client).to_user(short.path.encode())
+            return f"{self._group_path} has {short.present} of {short.needed} hosts for {path}"
+        return ""
 
     def _earlier_pushes(self, czxid: float) -> list[str]:
         earlier = (record.path for record, stat in self._group.now.records() if stat.czxid < czxid)
@@ -213,40 +325,43 @@ class Trial:
 
     # --- TRYING -----------------------------------------------------------------------------------
 
-    async def _offer(self, znodes: TrialZnodes) -> Prepared | None:
-        """Plan again, since the wait may have been long, and offer that plan. Return None if nobody can try it.
-
-        A refused plan is returned, but not offered.
-        """
+    async def _offer(self, znodes: TrialZnodes) -> Prepared:
+        """Plan again, since the wait may have been long. Offer that plan, unless it is refused or nobody follows it."""
+        self.state = TrialState.GATHERING
         self._push = self._push._replace(stamp=self._push.stamp._replace(time_ms=time.time_ns() // 1_000_000))
         pusher = await self._client.retry(Pusher.of, self._client)
+        last_pushes = set()
         for _ in range(push_sender.ATTEMPTS_MAX):
             prepared = await push_sender.run(self._client, self._push, applies=False)
             if prepared.plan.is_refused:
                 return prepared
-            if push_sender.changes_of(self._push, prepared):
-                await self._wait_for_hosts()  # They may have left while it was queued.
-            if not self._can_be_tried(prepared):
-                return None
+            last_pushes.add(prepared.replaced and prepared.replaced._replace(is_edited=False))
+            if len(last_pushes) > 1 or self._needs_another_group(prepared):
+                raise StoppedError("another push has written these files meanwhile; to replace them, push again")
+            await self._wait_for_hosts(znodes, prepared)
+            if not self._is_followed(prepared):
+                return prepared
             try:
                 mzxids = await znodes.offer(self._push, prepared, pusher)
             except push_sender.RACES as error:
                 self._require_record(znodes)
                 failure = error
                 continue
-            choices = self._push.choices._replace(own_zxid=max(filter(None, mzxids.values())))
-            self._push = self._push._replace(choices=choices)
+            self.state = TrialState.TRYING
+            self._note_own_write(max(filter(None, mzxids.values())))
             await znodes.watch(mzxids, self._on_change)
             return prepared
         raise StoppedError(f"others kept changing the znodes ({failure})")
+
+    def _note_own_write(self, zxid: int) -> None:
+        self._push = self._push._replace(choices=self._push.choices._replace(own_zxid=zxid))
 
     def _on_change(self, path: str) -> None:
         self._changed_by_others.append(path)
         self._group.wake()
 
     async def _go_through_rounds(self, znodes: TrialZnodes, offered: Prepared) -> None:
-        self.state = TrialState.TRYING
-        rounds = self._rounds = Rounds(self._top, self._changed(offered), self._hosts.count_min)
+        rounds = self._rounds = Rounds(self._changed(offered), self._counts(offered))
         deadline_s = math.inf
         told: set[str] = set()
         while True:
@@ -262,7 +377,7 @@ class Trial:
                     self._progress.on_round(step, targets)
                     for batch in batched(targets, _TURNS_IN_TXN_MAX, strict=False):
                         rounds.note_turns(batch, await znodes.give_turns(batch, step))
-                    deadline_s = anyio.current_time() + self._hosts.timeout_s
+                    deadline_s = anyio.current_time() + self._timeout_s
                 case Wait():
                     with anyio.CancelScope(deadline=deadline_s):
                         await self._group.wait()
@@ -273,16 +388,21 @@ class Trial:
 
     # --- WRITING ----------------------------------------------------------------------------------
 
-    async def _write(self) -> Prepared:
-        self.state = TrialState.WRITING
-        return await push_sender.run(self._client, self._push, applies=True)
+    async def _write_unqueued(self) -> Prepared:
+        async def guard(prepared: Prepared) -> None:
+            if not self._needs_no_trial(prepared):
+                prepared.plan.refusals.append("the znodes have changed meanwhile; push again")
 
-    async def _commit(self, znodes: TrialZnodes, offered: Prepared) -> Prepared:
-        """Plan again, and commit only the tried files, and only while the hosts still run them."""
+        self.state = TrialState.WRITING
+        return await push_sender.run(self._client, self._push, applies=True, guard=guard)
+
+    async def _commit(self, znodes: TrialZnodes, tried: Prepared) -> Prepared:
+        """Plan again, and commit only the tried files, for the same fleets, and only while the hosts still run them."""
+        needed = partial(push_sender.needed_fleets, self._push)
 
         async def guard(prepared: Prepared) -> None:
-            if self._files_of(prepared) != self._files_of(offered):
-                prepared.plan.refusals.append("the znodes have changed during the trial; push again")
+            if self._files_of(prepared) != self._files_of(tried) or needed(prepared) != needed(tried):
+                prepared.plan.refusals.append(_CHANGED)
             elif await self._client.exists(znodes.record_path) is None:
                 prepared.plan.refusals.append(ENDED)
             prepared.txn.transaction.check(znodes.record_path)
@@ -307,14 +427,23 @@ class Trial:
     def _on_server(self, path: str) -> str:
         return internals.chroot_of(self._client).to_server(path).decode()
 
-    def _is_new(self, prepared: Prepared) -> bool:
-        return self._push.top not in prepared.tree.znodes
-
     def _changed(self, prepared: Prepared) -> set[str]:
         return set(map(self._on_server, push_sender.changes_of(self._push, prepared)))
 
-    def _can_be_tried(self, prepared: Prepared) -> bool:
-        return not self._is_new(prepared) and bool(trial_plan.concerned(self._group.targets, self._changed(prepared)))
+    def _counts(self, prepared: Prepared) -> Counts:
+        return {self._on_server(each.path): each.host_count for each in push_sender.needed_fleets(self._push, prepared)}
+
+    def _is_followed(self, prepared: Prepared) -> bool:
+        return bool(trial_plan.concerned(self._group.targets.values(), self._changed(prepared)))
+
+    def _needs_another_group(self, prepared: Prepared) -> bool:
+        own = self._group_path and self._on_server(self._group_path)
+        return any(each.group != own for each in push_sender.needed_fleets(self._push, prepared))
+
+    def _needs_no_trial(self, prepared: Prepared) -> bool:
+        if self._needs_another_group(prepared):
+            return False
+        return not self._group_path or not (self._shortage(self._counts(prepared)) or self._is_followed(prepared))
 
     def _untried_files(self, prepared: Prepared) -> list[str]:
         untried = set(self._rounds.untried()) if self._rounds else self._changed(prepared)

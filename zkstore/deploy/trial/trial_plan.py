@@ -11,7 +11,8 @@ followers that have passed the check switches to it. This is what counts of a ta
     leaves the group    is ignored    is ignored                 STOP, also after it has passed
     is silent too long  is left out   fails                      fails
 
-A trial also stops once fewer targets remain than the user expects. All paths here include any chroot.
+A trial also stops once fewer targets remain than a path needs, and if nobody has passed a file that targets follow.
+All paths here include any chroot.
 """
 
 from collections import Counter
@@ -25,6 +26,11 @@ from zkstore.model.text_paths import ancestors, is_within
 
 type Targets = Mapping[str, Report]
 """The present reports of a group, by their ids. One without an id has some other unique key."""
+
+type Counts = Mapping[str, int]
+"""How many targets each of some paths needs."""
+
+AT_ONCE: Final = "to write without a trial, add --at-once"
 
 _SILENT: Final = "it has not answered within --timeout"
 # No server tells a host of a turn that it may not read.
@@ -53,33 +59,48 @@ class Stop(NamedTuple):
 type Decision = Ask | Wait | Commit | Stop
 
 
+class Shortage(NamedTuple):
+    path: str
+    present: int
+    needed: int
+
+
 def overlap(one: str, other: str) -> bool:
     return is_within(one, other) or is_within(other, one)
 
 
-def related(targets: Targets, top: str) -> list[Report]:
-    """Return the targets that `--wait` counts for a push to `top`."""
-    return [
+def head_count(targets: Iterable[Report], path: str) -> int:
+    """Return how many of the targets `--wait` counts for a path."""
+    return reports.head_count(
         each
-        for each in targets.values()
-        if is_within(each.path, top) or (each.kind is Kind.FOLLOWER and is_within(top, each.path))
-    ]
+        for each in targets
+        if is_within(each.path, path) or (each.kind is Kind.FOLLOWER and is_within(path, each.path))
+        if not _is_locked_out(each)
+    )
 
 
-def concerned(targets: Targets, changed: Collection[str]) -> list[Report]:
-    """Return the targets that take turns, and whose own files change. A program has only the one at its path."""
+def shortage(targets: Collection[Report], counts: Counts) -> Shortage | None:
+    """Return the first path that has too few targets."""
+    for path, needed in sorted(counts.items()):
+        if (present := head_count(targets, path)) < needed:
+            return Shortage(path, present, needed)
+    return None
+
+
+def concerned(targets: Iterable[Report], changed: Collection[str]) -> list[Report]:
+    """Return the targets whose own files change. A program has only the one at its path."""
     above = {folder for path in changed for folder in ancestors(path)}
     return [
         each
-        for each in targets.values()
-        if _takes_turns(each) and (each.path in changed or (each.kind is Kind.FOLLOWER and each.path in above))
+        for each in targets
+        if each.path in changed or (each.kind is Kind.FOLLOWER and each.path in above)
+        if not _is_locked_out(each)
     ]
 
 
-def _takes_turns(target: Report) -> bool:
+def _is_locked_out(target: Report) -> bool:
     """A follower with a problem before its first attempt may not read its path, and would never answer."""
-    is_locked_out = target.kind is Kind.FOLLOWER and target.problem and not target.session_id
-    return bool(target.id) and not is_locked_out
+    return bool(target.id and target.kind is Kind.FOLLOWER and target.problem and not target.session_id)
 
 
 def must_queue(top: str, earlier_top: str, targets: Targets) -> bool:
@@ -143,7 +164,7 @@ class _StepAnswers:
 
 
 class Rounds:
-    """The decisions of one trial, which changes the `changed` paths below `top`, and needs `count` targets.
+    """The decisions of one trial, which changes the `changed` paths, and needs the `counts` of targets.
 
     Call `decide` at the start, after `note_turns`, and whenever the targets change, until it commits or stops.
 
@@ -152,10 +173,10 @@ class Rounds:
         left_out: a sentence on each target that neither passes nor stops the trial, after its round.
     """
 
-    def __init__(self, top: str, changed: Collection[str], count: int) -> None:
-        self._top = top
+    def __init__(self, changed: Collection[str], counts: Counts) -> None:
         self._changed = changed
-        self._count = count
+        self._counts = counts
+        self._following: list[Report] = []
         self._checks = _StepAnswers()
         self._switches = _StepAnswers()
         self._step: TrialStep | None = None
@@ -176,7 +197,10 @@ class Rounds:
         if silent and not is_overdue:
             return Wait()
         self._leave_out(turns, silent)
-        return self._next_round(targets)
+        decision = self._next_round(targets)
+        if isinstance(decision, Commit) and (reasons := self._omissions()):
+            return Stop([*reasons, AT_ONCE])
+        return decision
 
     def note_turns(self, targets: Iterable[Report], zxid: int) -> None:
         """Note that these targets of the last `Ask` got their turns in the txn `zxid`."""
@@ -196,12 +220,18 @@ class Rounds:
     def _losses(self, targets: Targets) -> list[str]:
         gone = [each for key, each in self._switches.asked.items() if key not in targets]
         found = [f"{each.name} has left the group in its trial" for each in gone]
-        present = related(targets, self._top)
+        present = targets.values()
         self._programs |= {each.id: each for each in present if each.kind is Kind.PROGRAM}  # Workers come and go.
         followers = [each for each in present if each.kind is Kind.FOLLOWER]
-        if (count := reports.head_count([*followers, *self._programs.values()])) < self._count:
-            found.append(f"only {count} of {self._count} hosts remain")
+        if short := shortage([*followers, *self._programs.values()], self._counts):
+            found.append(f"only {short.present} of {short.needed} hosts remain")
         return found
+
+    def _omissions(self) -> list[str]:
+        """Describe the targets that would get a file which nobody has tried."""
+        skipped = concerned(self._following, set(self.untried()))
+        found = [f"no host of {path} has tried it" for path in sorted({each.path for each in skipped})]
+        return found + [f"{each.name} takes no part in trials; upgrade it" for each in skipped if not each.id]
 
     def _leave_out(self, turns: _StepAnswers, silent: list[Report]) -> None:
         for each in turns.with_verdict(Verdict.FAILED):
@@ -214,7 +244,8 @@ class Rounds:
 
     def _next_round(self, targets: Targets) -> Ask | Commit:
         if self._step is None:
-            return self._ask(TrialStep.CHECK, concerned(targets, self._changed))
+            self._following = concerned(targets.values(), self._changed)
+            return self._ask(TrialStep.CHECK, [each for each in self._following if each.id])
         everybody = [each for each in self._checks.with_verdict(Verdict.PASSED) if each.kind is Kind.FOLLOWER]
         waiting = [each for each in everybody if each.id in targets and each.id not in self._switches.asked]
         # The failure of a host that was failing before says little about the offer, so such hosts go last.

@@ -8,29 +8,30 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
+import anyio
+
 from zkstore import errors
-from zkstore.client import internals, new_acls, report_reading
-from zkstore.client.client import Client
+from zkstore.client import internals, new_acls
 from zkstore.client.recipes.protected import OneShotWatch, retry
+from zkstore.client.retrying import TRANSIENT_REJECTIONS
 from zkstore.client.session_lease import SessionLease
 from zkstore.client.transaction import Transaction
 from zkstore.deploy.formats import trial_listing, trials
-from zkstore.deploy.formats.pushed_versions import PushedVersion
+from zkstore.deploy.formats.pushed_versions import Listings, PushedVersion, Znodes
 from zkstore.deploy.formats.reports import Report
 from zkstore.deploy.formats.trials import Change, Record, TrialStep, TrialTurn
 from zkstore.deploy.push import push_sender
 from zkstore.deploy.push.push_sender import Prepared, Push
 from zkstore.deploy.push.push_txn import Pusher, Txn
-from zkstore.deploy.push.pushed_tree import PushedTree
+from zkstore.deploy.trial.trial_plan import AT_ONCE
 from zkstore.model.acl import Acl, is_hidden
 from zkstore.model.stat import Stat
-from zkstore.model.text_paths import is_within
 from zkstore.restoring import pipelining
 
-AT_ONCE: Final = "to write without a trial, add --at-once"
-ENDED: Final = "the trial's session has ended, or somebody has deleted its znode"
+ENDED: Final = "the trial's session has ended, or somebody has deleted its znode, as a push with --at-once does"
 
 _NO_VERSION: Final = 2**31 - 1
+_PAUSE_S: Final = 0.2
 
 
 class StoppedError(errors.ClientError):
@@ -41,59 +42,28 @@ class StoppedError(errors.ClientError):
         self.reasons = reasons
 
 
-async def has_place(client: Client, group: str) -> bool:
-    """Create a missing `GROUP/trials` with the group's ACL. Return False if that ACL allows the user no trial.
-
-    A place that has the group's ACL is judged like a missing one. Another pusher, such as super, may have created it,
-    and that must not lock out a user who could push before.
-    """
-    place = trials.place_of(group)
-    acls = await client.retry(new_acls.acls_of, client, [group, place])
-    if place in acls and acls[place] != acls.get(group):
-        return True
-    try:
-        acl = await client.retry(new_acls.acl_below, client, group)
-        # Only the server knows who may write: it may skip ACLs, or not tell a client its identities.
-        with suppress(errors.BadVersionError):
-            await client.retry(client.set, group, b"", version=_NO_VERSION)
-        with suppress(errors.NodeExistsError):
-            await client.retry(client.create, place, acl=new_acls.exactly(acl))
-    except errors.NoAuthError, errors.InvalidAclError, new_acls.AclNeededError:
-        return False
-    return True
-
-
-async def stop_trials(client: Client, push: Push) -> list[str]:
-    """End each trial that would change the files of `push`, as far as the user can see it. Return their paths."""
-    chroot, group = internals.chroot_of(client), push.stamp.group
-    if group is None or not chroot.contains(group.encode()):
-        return []
-    try:
-        async with report_reading.watch_group(client, chroot.to_user(group.encode())) as live:
-            found = live.now
-    except errors.NoAuthError:
-        return []
-    top = chroot.to_server(push.top).decode()
-
-    def is_own(path: str) -> bool:
-        return is_within(path, top) and chroot.to_user(path.encode()) not in push.choices.excluded
-
-    tops = {stat.ephemeral_owner: record.path for record, stat in found.records() if any(map(is_own, record.changes))}
-    # Without its record, a trial cannot commit. Without their turns, the hosts go back, even if the pusher hangs.
-    for path, (_, stat) in sorted(found.znodes.items(), key=lambda each: each[1][1].czxid):
-        if stat.ephemeral_owner in tops and trials.is_trial_path(path):
-            with suppress(errors.NoNodeError):
-                await client.retry(client.delete, chroot.to_user(path.encode()))
-    return [chroot.to_user(path.encode()) for path in tops.values()]
-
-
-def _folders_to_rewrite(changes: Mapping[str, Change], tree: PushedTree) -> set[str]:
-    new_folders = (path for path in tree.znodes if changes.get(path) is Change.FOLDER)
-    replaced = {path for path in new_folders if trial_listing.is_plain_file(*tree.znodes[path])}
-    folders = trial_listing.folders_to_rewrite(changes, tree.znodes.keys() - replaced)
-    if files := sorted(filter(tree.is_listed_file, folders)):  # Its rewrite would look like an edit.
+def _folders_to_rewrite(changes: Mapping[str, Change], znodes: Znodes) -> set[str]:
+    new_folders = (path for path in znodes if changes.get(path) is Change.FOLDER)
+    replaced = {path for path in new_folders if trial_listing.is_plain_file(*znodes[path])}
+    folders = trial_listing.folders_to_rewrite(changes, znodes.keys() - replaced)
+    if files := sorted(filter(Listings(znodes).is_listed_file, folders)):  # Its rewrite would look like an edit.
         raise StoppedError(f"a trial cannot turn the file {files[0]} into a folder while it has children", AT_ONCE)
     return folders
+
+
+async def _commit(transaction: Transaction) -> None:
+    """Send a txn until it gets an answer, but not for ever: the trial holds up all later pushes."""
+    for _ in range(push_sender.ATTEMPTS_MAX):
+        try:
+            await transaction.commit()
+        except errors.ConnectionLossError as error:
+            reasons = [str(error), f"the trial's txn has {push_sender.size_hint(transaction)}"]
+        except TRANSIENT_REJECTIONS as error:
+            reasons = [str(error)]
+            await anyio.sleep(_PAUSE_S)
+        else:
+            return
+    raise StoppedError(f"{push_sender.ATTEMPTS_MAX} attempts failed: {reasons[0]}", *reasons[1:])
 
 
 class TrialZnodes:
@@ -118,17 +88,17 @@ class TrialZnodes:
         try:
             self._acl = new_acls.exactly(await retry(partial(new_acls.acl_below, self._ops, place)))
             with suppress(errors.NodeExistsError):
-                await retry(partial(self._ops.create, self.record_path, record, acl=self._acl, ephemeral=True))
+                await _commit(self._ops.transaction().create(self.record_path, record, acl=self._acl, ephemeral=True))
         except errors.NoAuthError, new_acls.AclNeededError:
             raise StoppedError(f"a trial needs the rights `crwa` on {place}", AT_ONCE) from None
 
     async def offer(self, push: Push, prepared: Prepared, pusher: Pusher) -> dict[str, int | None]:
         """Offer a plan's changes. Return the mzxid that each znode in its writes has now, or None for a missing one.
 
-        Raises one of `pushing.RACES`, and offers nothing, if the plan is out of date.
+        Raises one of `push_sender.RACES`, and offers nothing, if the plan is out of date.
         """
         changes = push_sender.changes_of(push, prepared)
-        folders = _folders_to_rewrite(changes, prepared.tree)
+        folders = _folders_to_rewrite(changes, prepared.tree.above | prepared.tree.znodes)
         offering = await self._offering(push, prepared, folders, pusher)
         rehearsal = prepared.txn
         rehearsal.transaction.check(self.record_path, version=_NO_VERSION)
@@ -138,7 +108,7 @@ class TrialZnodes:
 
         await self._rehearse(rehearsal.transaction)
         try:
-            await retry(offering.transaction.commit)
+            await _commit(offering.transaction)
         except errors.NoAuthError as error:
             raise StoppedError(f"a trial needs the right to write {error.path}", AT_ONCE) from None
         except push_sender.RACES:
@@ -152,10 +122,11 @@ class TrialZnodes:
     async def _offering(self, push: Push, prepared: Prepared, folders: set[str], pusher: Pusher) -> Txn:
         changes = push_sender.changes_of(push, prepared)
         pushed = PushedVersion(push.stamp.label, push.stamp.time_ms)
-        record = Record(self._on_server(push.top), {self._on_server(p): kind for p, kind in changes.items()}, pushed)
+        top = min([push.top, *changes], key=len)  # The push may create parents.
+        record = Record(self._on_server(top), {self._on_server(p): kind for p, kind in changes.items()}, pushed)
         transaction = self._ops.transaction().set(self.record_path, record.encode(), version=0)
         for folder in sorted(folders):
-            data, stat = prepared.tree.znodes[folder]
+            data, stat = prepared.tree.znodes.get(folder) or prepared.tree.above[folder]
             transaction.set(folder, trial_listing.rewritten(folder, data, stat), version=stat.version)
 
         files = [step for step in prepared.plan.writes if changes.get(step.path) is Change.FILE]
@@ -176,7 +147,7 @@ class TrialZnodes:
     async def _rehearse(self, commit: Transaction) -> None:
         """Send a commit whose last check must fail. So a missing right or a full quota shows before any host moves."""
         try:
-            await retry(commit.commit)
+            await _commit(commit)
         except errors.BadVersionError as error:
             if error.path != self.record_path:
                 raise
@@ -204,7 +175,7 @@ class TrialZnodes:
             else:
                 transaction.set(path, value, version=0)
         with suppress(*push_sender.RACES):
-            await retry(transaction.commit)
+            await _commit(transaction)
         stat = await retry(partial(self._ops.exists, paths[0]))
         if stat is None or stat.ephemeral_owner != self._session_id or stat.version != (step is TrialStep.SWITCH):
             raise StoppedError("somebody else has written the turn of a host; push again")

@@ -1,0 +1,143 @@
+"""A path remembers its hosts, and each push of its files is tried by them, in its order, or stops."""
+
+import pytest
+
+from tests.cli.push.fleet import REPORT, Fleet, Host, acl, held_in_first_wave
+from tests.cli.push.steps import WAIT, write
+from tests.interop.processes import ServerProcess
+from zkstore.deploy.formats import listing
+
+NOT_BAD = "! grep -rq bad live/"
+NO_PATIENCE = ("--timeout", "200ms")
+
+
+def named(program, path="/shop"):
+    header = listing.parse(path, program.get(path)[0]).header
+    return header.group and header.group.rpartition("/")[2], header.wait
+
+
+@pytest.mark.parametrize("has_files", [True, False])
+def test_the_first_naming_outlasts_a_push_that_stops(push, program, folder, has_files):
+    push("--apply") if has_files else program.create("/shop")
+    write(folder, {"limit": b"6"})
+    push(*WAIT, 2, *NO_PATIENCE, code=1)
+    said = push("--apply", *NO_PATIENCE, code=1)
+    assert "/followers has 0 of 2 hosts for /shop" in said
+    assert "--at-once" in said
+    assert "from 2 to 0" in push("--apply", "--wait", 0)
+    assert (program.get("/shop/limit")[0], named(program)) == (b"6", ("followers", 0))
+
+
+@pytest.mark.parametrize("typo", [("--wait", 22), ("--report", "/typo"), ("--at-once", "--wait", 22)])
+def test_a_later_naming_is_stored_only_if_its_hosts_are_there(push, program, typo):
+    push(*WAIT, 0)
+    push("--apply", *typo, *NO_PATIENCE, code=1)
+    assert named(program) == ("followers", 0)
+
+
+def test_a_new_group_replaces_the_copies_in_unchanged_subfolders(push, program):
+    push(*WAIT, 0)
+    push("--apply", "--report", "/others", "--wait", 0)
+    assert (named(program), named(program, "/shop/nginx")) == (("others", 0), ("others", None))
+
+
+@pytest.mark.parametrize("flags", [(), ("--no-listing", "--overwrite", "0x7fffffffffffffff")])
+def test_a_push_above_a_named_path_needs_its_hosts_only_for_its_files(push, folder, flags):
+    push("--apply")
+    push(*WAIT, 1, *NO_PATIENCE, source=folder / "nginx", path="/shop/nginx", code=1)
+    write(folder, {"limit": b"6"})
+    push("--apply")
+    write(folder, {"nginx/site.conf": b"other"})
+    assert "0 of 1 hosts for /shop/nginx" in push("--apply", *flags, *NO_PATIENCE, code=1)
+
+
+def test_a_push_whose_changes_belong_to_two_groups_stops(push, program, folder):
+    push(*WAIT, 0)
+    push("--apply", "--report", "/others", "--wait", 0, source=folder / "nginx", path="/shop/nginx")
+    write(folder, {"limit": b"6", "nginx/site.conf": b"other"})
+    assert "those of /shop in /followers, and those of /shop/nginx in /others" in push("--apply", code=1).replace(
+        program.chroot, ""
+    )
+    push("--apply", "--at-once")
+    assert named(program, "/shop/nginx") == ("others", 0)
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize("path", ["/shop/app/new", "/shop/app/new/deep/er"])
+def test_a_new_path_below_a_named_one_is_tried(fleet, path):
+    (host,) = fleet.follow(1, then=NOT_BAD)
+    fleet.push({"a": "bad"}, path=path, folder="new").ends(1, "1 host went back")
+    assert fleet.admin.exists("/shop/app/new") is None
+    fleet.push({"a": "good"}, path=path, folder="new").ends(0, "trying on")
+    assert (host.home / "live" / path.removeprefix("/shop/app/") / "a").read_text() == "good\n"
+    fleet.push({"site.conf": "v2"}).ends(0, "trying on")
+
+
+@pytest.mark.heavy
+def test_a_push_that_waits_for_a_host_keeps_its_place(fleet):
+    (host,) = fleet.follow(1)
+    older = fleet.push({"site.conf": "v2"}, "--wait", "2").says("waiting, because")
+    newer = fleet.push({"site.conf": "v3"}, "--wait", "1", folder="other").says("waiting for the push to")
+    fleet.follow(1, name="late")
+    newer.ends(0)
+    older.says("pushed to")
+    assert host.ran == ["v1", "v2", "v3"]
+
+
+@pytest.mark.heavy
+def test_at_once_stops_the_running_and_the_queued_pushes_even_from_above(fleet):
+    running, first = held_in_first_wave(fleet, fleet.follow(1), "v2")
+    queued = fleet.push({"site.conf": "v3"}, folder="other").says("waiting for the push to")
+    urgent = fleet.push({"app/site.conf": "urgent"}, "--at-once", path="/shop", folder="all")
+    assert urgent.ends(0).count("stopped the trial of another push to /shop/app") == 2
+    first.release()
+    for each in (running, queued):
+        each.ends(1, "no file was written")
+    assert fleet.stored() == "urgent"
+
+
+@pytest.mark.heavy
+def test_a_push_from_above_that_changes_nothing_waits_for_an_earlier_one(fleet):
+    older, first = held_in_first_wave(fleet, fleet.follow(1), "v2")
+    newer = fleet.push({"app/site.conf": "v1"}, path="/shop", folder="all").says("waiting for the push to")
+    first.release()
+    newer.ends(0)
+    older.says("pushed to")
+    assert first.ran == ["v1", "v2", "v1"]
+
+
+@pytest.mark.heavy
+def test_a_push_that_waits_in_another_group_does_not_replace_a_later_one(fleet):
+    older = fleet.push({"site.conf": "v2"}, "--report", "/shop/others").says("waiting, because")
+    fleet.push({"site.conf": "v3"}, *REPORT, "--wait", "0", folder="other").ends(0)
+    fleet._HOST(fleet, "late", "/shop/app", report=("--report", "/shop/others"))
+    older.ends(1, "another push has written these files meanwhile")
+    assert fleet.stored() == "v3"
+    assert fleet.admin.get_acls("/shop/others")[0] == acl(ops="cdrwa", web="cr", watcher="cr")
+
+
+@pytest.mark.heavy
+def test_the_remembered_number_does_not_ask_for_the_hosts_of_an_excluded_part(fleet):
+    fleet.push({"part/site.conf": "p1"}).ends(0)
+    fleet.follow(1)
+    fleet.follow(1, path="/shop/app/part", name="part")
+    fleet.push({}, "--wait", "2").ends(0)
+    fleet.push({"site.conf": "v2"}, "--exclude", "part").ends(0, "applied by 1")
+
+
+@pytest.mark.heavy
+def test_a_teams_push_makes_a_group_that_names_only_its_roles(tmp_path):
+    server = ServerProcess(tmp_path / "data", "--super-digest", acl(super="r")[0].id.id)
+    with server, Fleet.on(server.hosts, tmp_path) as fleet:
+        for role, user in (("team", "ops"), ("apps", "web")):
+            login = f"digest:{acl(**{user: 'r'})[0].id.id}"
+            fleet.zkstore("access", f"role:{role}", "--grant", login, "--apply", user="super").ends(0)
+        fleet.zkstore("put", "/team", "", "--acl", "role:team:cdrwa,role:apps:r", user="super").ends(0)
+        group = ("--report", "/team/hosts")
+        fleet.push({"site.conf": "v1"}, path="/team/app").ends(0)
+        Host(fleet, "web", "/team/app", report=group, then=NOT_BAD).process.says("the next push with --report")
+        fleet.push({"site.conf": "bad"}, *group, path="/team/app").ends(1, "1 host went back")
+        fleet.push({"site.conf": "v2"}, path="/team/app").ends(0, "trying on", "applied by 1")
+        for path, rights in (("/team/hosts", {"READ", "CREATE"}), ("/team/hosts/trials", {"READ"})):
+            entries = {each.id: set(each.acl_list) for each in fleet.admin.get_acls(path)[0]}
+            assert (entries.keys(), entries["role", "apps"]) == ({("role", "team"), ("role", "apps")}, rights)
