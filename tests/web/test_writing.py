@@ -265,6 +265,20 @@ async def test_a_push_can_be_undone_although_a_later_one_has_rewritten_its_listi
         assert [(await client.get(path))[0] for path in ("/shop", "/shop/a", "/shop/b")] == [value, b"old", b"new"]
 
 
+async def test_an_undo_keeps_the_group_and_the_number_of_hosts(tmp_path: Path) -> None:
+    async with live_web_ui(tmp_path / "data") as live:
+        client, trees = live.client, live.web_ui.app.trees
+        await client.transaction().create("/shop", listing.encode("a")).create("/shop/a", b"old").commit()
+        header = listing.Header.after_write(await client.exists("/shop"))._replace(group="/hosts", wait=3)
+        named = listing.encode_version_2({"a": listing.NO_MARK}, header)
+        await client.transaction().set("/shop/a", b"new").set("/shop", named).commit()
+
+        plan = await trio.to_thread.run_sync(LiveUndo(trees, HistoryAccess((SUPER,)), b"/shop").of_last_change)
+        await undo_review.carry_out(client, plan)
+        assert (await client.get("/shop/a"))[0] == b"old"
+        assert (await live.browser().ask("hosts", path="/shop"))["expected_count"] == 3
+
+
 async def test_an_undone_listing_leaves_out_the_file_that_a_program_has_written(tmp_path: Path) -> None:
     async with live_web_ui(tmp_path / "data") as live:
         client, trees = live.client, live.web_ui.app.trees

@@ -67,7 +67,7 @@ async def _run(options: argparse.Namespace) -> int:
     elif lines:
         for text in screen.table([_HEADINGS, *map(_cells, lines)]):
             terminal.print_text(text)
-    complaints = _complaints(table, options.path, group, count)
+    complaints = _complaints(table._replace(expected_count=count), options.path, group)
     for complaint in complaints:
         terminal.print_error(f"zkstore hosts: {complaint}")
     return 0 if table.is_well and not complaints else 1
@@ -108,12 +108,12 @@ def _cells(line: Line) -> list[str]:
     return [f"{host} ({line.members} times)" if line.members > 1 else host, *others]
 
 
-def _complaints(table: Table, path: str, group: str, count: int) -> list[str]:
+def _complaints(table: Table, path: str, group: str) -> list[str]:
     found = []
     if table.unreadable_count:
         found.append(f"you may not read {counted(table.unreadable_count, 'report')} in {group}")
-    if table.head_count < count:
-        found.append(f"{group} has {table.head_count} of {counted(count, 'host')} for {path}")
+    if table.head_count < table.expected_count:
+        found.append(f"{group} has {table.head_count} of {counted(table.expected_count, 'host')} for {path}")
     return found
 
 

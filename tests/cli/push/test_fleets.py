@@ -51,6 +51,11 @@ def test_a_push_above_a_named_path_needs_its_hosts_only_for_its_files(push, fold
     assert "0 of 1 hosts for /shop/nginx" in push("--apply", *flags, *NO_PATIENCE, code=1)
 
 
+def test_a_push_below_a_listing_of_a_later_format_is_refused(push, program):
+    program.create("/shop", b"zkstore pushed 3\n")
+    assert "needs a newer zkstore" in push("--apply", path="/shop/app", code=1)
+
+
 def test_a_push_whose_changes_belong_to_two_groups_stops(push, program, folder):
     push(*WAIT, 0)
     push("--apply", "--report", "/others", "--wait", 0, source=folder / "nginx", path="/shop/nginx")

@@ -178,6 +178,8 @@ async def _prepare(client: Client, push: Push) -> Prepared:
     tree = PushedTree(push.top, has_listings=push.choices.has_listings)
     await tree_reading.read(client, tree, partial(push_plan.needs_children, push.wanted, tree, push.choices))
     tree.above = await report_reading.read_each(client, ancestors(push.top))
+    for path, (data, _) in tree.above.items():  # A later format may name hosts that this release would overlook.
+        listing.parse_to_rewrite(path, data)
     await _require_same_listings(client, tree)
     plan = _plan(push, tree)
     if push.top not in tree.znodes:
