@@ -196,7 +196,8 @@ async def test_a_deploy_is_one_entry_with_its_label_and_an_undo_has_none(shop: S
     await shop.undo("--subtree", "/shop", "--apply")
     for path in ("/shop", "/shop/a"):
         found = await shop.owner.ask("txns", path=path)
-        assert [txn.get("deploy") for txn in found["txns"]] == [None, "second", "first"]
+        assert [txn.get("deploy") for txn in found["txns"]] == [None, None, "second", "first"]
+        assert ["stopped" in txn for txn in found["txns"]] == [False, True, False, False]
 
 
 async def test_a_trial_is_listed_only_on_request(shop: Shop) -> None:

@@ -5,6 +5,8 @@
     deletes         the deletes in the log, and which of them are routine
     deletions       deletes, grouped by session and subtree
     deploys         which txns are a push, and which belong to its trial
+    stopped_pushes  the pushes that a trial has stopped, and why
+    departures      the hosts that have left a deploy's group
     floods          many deletions, folded into one row or warning
     deleted_records what each znode of a deletion held
     undo            the writes that would undo a change

@@ -5,10 +5,11 @@
     a child's name    needs READ in both ACLs of each ancestor, up to the znode that the caller named
     a deleted znode   is visible to super only, even if it was re-created, because no current ACL covers it
 
-The last rule has one exception: a mirror that resumes after a lost connection. A mirror is a client's live copy of a
+The last rule has two exceptions. One is a mirror that resumes after a lost connection: a client's live copy of a
 subtree. To resume, it presents a ticket from the server, which proves that it was connected. It then receives what it
 would have received had it stayed connected, including deleted znodes. Znodes that it may not read now remain hidden.
 A ticket gives no such right if the client could have computed it from a slice of history (see `protocol.mirror`).
+The other is what a deploy's ephemerals have said of a stopped push or a missing host. Their group covers them.
 
 An error never reveals that a znode once existed, and names only the path that the caller gave. With skipACL no ACL is
 checked, but deleted znodes remain hidden.
@@ -127,6 +128,14 @@ class HistoryAccess(NamedTuple):
                 if path not in (top, ROOT):
                     path = parent_of(path)
         return True
+
+    def may_see_deploys_znode(self, path: bytes, past_acls: Iterable[tuple[Acl, ...]], current_of: RecordOf) -> bool:
+        """Return whether the caller may learn what a report or a trial's record said, even if it is deleted.
+
+        That takes READ in its past ACLs, and in the current ACL of the znode, or of its parent if it is gone.
+        """
+        current = current_of(path) or current_of(parent_of(path))
+        return current is not None and self.has_permission(acls.READ, acl_of(current), *past_acls)
 
     # --- digests ------------------------------------------------------------------------------------
 

@@ -77,6 +77,11 @@ def _is_trial_path(path: bytes) -> bool:
     return trials.is_trial_path(path.decode(errors="replace"))
 
 
+def is_record_path(path: bytes) -> bool:
+    """Return whether a path is that of any trial's record."""
+    return RECORD_PATH_PART in path and trials.is_record_name(name_of(path).decode()) and _is_trial_path(path)
+
+
 def _is_record(path: bytes, session_id: int) -> bool:
     return name_of(path) == trials.record_name(session_id).encode() and _is_trial_path(path)
 

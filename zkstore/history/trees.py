@@ -13,6 +13,7 @@ from typing import Final
 from zkstore.common.caches import drop_oldest
 from zkstore.common.slicing import batches, sorted_in_steps
 from zkstore.errors import NoAuthError
+from zkstore.history.departures import RecentDepartures
 from zkstore.history.files import Guard, HistoryFiles
 from zkstore.history.partial_tree import ChildCreationIndex, PartialTree, base_zxid_for
 from zkstore.history.past import PastTree
@@ -158,6 +159,7 @@ class TreeHistory:
         is_live: whether a running server owns `place`.
         times_ms: a cache of txns' timestamps by zxid, maintained by `web.history.reach`.
         origins: a cache of where sessions wrote from.
+        departures: a cache of the hosts that have left their groups.
     """
 
     def __init__(
@@ -174,6 +176,7 @@ class TreeHistory:
         self.is_live = today is not None
         self.times_ms: dict[int, int] = {}
         self.origins = RecentOrigins()
+        self.departures = RecentDepartures()
         self.place = place
         self._live_tree = today
         # A long query may still be reading a source that has been replaced by a newer one, so sources stay open.
@@ -323,6 +326,7 @@ class TreeHistory:
         self._tracers.clear()
         self._resolved.clear()
         self.origins.clear()
+        self.departures.clear()
 
 
 class CachedHistory:

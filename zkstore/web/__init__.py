@@ -6,6 +6,7 @@
                 undo_review      the writes that an undo would make
                 recipes          lock holders, election leaders and registered services
                 hosts            the version that each host of a pushed folder runs
+                deploy_history   its push that has stopped, and its hosts that have left
                 role_members     the roles, and who is in them
                 largest_znodes   the znodes with the most data
                 server_status    the server, and its ensemble's health, size and load

@@ -7,7 +7,7 @@ from zkstore.common.slicing import sorted_in_steps
 from zkstore.deploy.formats.json_values import encodable
 from zkstore.deploy.formats.listing_comparison import is_only_rewritten
 from zkstore.errors import DamageError, NoNodeError, StorageError
-from zkstore.history import deploys, walk
+from zkstore.history import deploys, stopped_pushes, walk
 from zkstore.history.past import in_both
 from zkstore.history.tree_at import TreeAt
 from zkstore.history.trees import CachedHistory
@@ -21,7 +21,7 @@ from zkstore.offline.inspection import txn_listing, znode_versions
 from zkstore.offline.inspection.origins import OriginNotes
 from zkstore.offline.inspection.source import Source
 from zkstore.offline.inspection.znode_versions import ChangeKind, ZnodeVersion
-from zkstore.web import differences, values
+from zkstore.web import deploy_history, differences, values
 from zkstore.web.reading import UserView
 
 _VERSIONS_MAX: Final = 500
@@ -178,7 +178,7 @@ def txns(
 
     `until` in the result is the newest zxid that was scanned. Fewer than `count` txns are returned if they contain very
     many changes, because each change needs a permission check. Without `has_trials`, what `history.deploys` recognises
-    as a trial's writes or as routine reports is left out.
+    as a trial's writes or as routine reports is left out. The txn that ends a stopped push has `stopped`.
     """
     back = walk.BackwardScan(reader.trees, before, _TXNS_SCANNED_MAX)
     until = back.last - 1
@@ -187,8 +187,9 @@ def txns(
     event_filter = None if reader.access.is_super else walk.BackwardEventFilter(reader.access, reader.trees, until)
 
     found: list[dict[str, Any]] = []
-    wanted: list[tuple[int, Txn, list[deploys.Write], str | None]] = []
+    wanted: list[tuple[int, Txn, list[deploys.Write], dict[str, Any]]] = []
     reports = deploys.RoutineReports(CachedHistory(reader.trees))
+    offers = stopped_pushes.OfferSearch(reader.trees)
     is_all = has_hidden = False
     left = _CHANGES_LISTED_MAX
     for zxid, txn in back:
@@ -202,15 +203,20 @@ def txns(
             shown = deploys.without_trials(zxid, txn, visible, lambda at: reader.trees.partial_at(zxids.text(at)))
             shown = [(part, path) for part, path in shown if not reports.is_routine_write(zxid, part)]
             has_hidden |= len(shown) < len(visible)
-        if shown:
-            wanted.append((zxid, txn, shown, _deploy_label(zxid, txn, event_filter)))
+        notes: dict[str, Any] = {}
+        if shown and (label := _deploy_label(zxid, txn, event_filter)) is not None:
+            notes["deploy"] = label
+        if stopped := _stopped_push(reader, offers, below, zxid, txn, event_filter):
+            notes["stopped"] = stopped
+        if shown or notes:
+            wanted.append((zxid, txn, shown, notes))
         if event_filter is not None:
             event_filter.step_back(txn)
-        if len(wanted) >= count or left <= 0:
+        if len(wanted) >= count or left <= 0 or offers.has_read_much:
             break
 
     origins = back.origins({txn.session_id for _, txn, *_ in wanted})
-    for zxid, txn, changes, label in wanted:
+    for zxid, txn, changes, notes in wanted:
         found.append(
             {
                 "zxid": zxids.text(zxid),
@@ -220,7 +226,7 @@ def txns(
                     for part, path in changes[:_PATHS_PER_TXN_MAX]
                 ],
                 "count": len(changes),
-                **({} if label is None else {"deploy": label}),
+                **notes,
                 **who(reader, zxid, txn.session_id, origins),
             }
         )
@@ -231,6 +237,23 @@ def txns(
         "is_all": is_all or back.is_exhausted,
         "has_hidden": has_hidden,
     }
+
+
+def _stopped_push(
+    reader: UserView,
+    offers: stopped_pushes.OfferSearch,
+    below: bytes,
+    zxid: int,
+    txn: Txn,
+    event_filter: walk.BackwardEventFilter | None,
+) -> dict[str, Any] | None:
+    """Describe the push whose trial this txn ends, if it has stopped."""
+    for path in stopped_pushes.ended_records(txn):
+        offer = offers.offer_before(path, zxid)
+        is_named = offer and (not event_filter or event_filter.is_visible(zxid, offer.top))
+        if is_named and (found := deploy_history.stopped_push(reader, below, offer)):
+            return found
+    return None
 
 
 def _deploy_label(zxid: int, txn: Txn, event_filter: walk.BackwardEventFilter | None) -> str | None:

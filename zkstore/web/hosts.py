@@ -2,7 +2,7 @@
 
 from collections.abc import Hashable, Iterator
 from contextlib import suppress
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from zkstore.common.caches import drop_oldest
 from zkstore.deploy.formats import fleets, listing, trials
@@ -24,6 +24,25 @@ _WATCHER_IDLE_S: Final = 60.0
 type _Znodes = dict[str, tuple[bytes | None, Stat]]
 
 
+class HostsState(NamedTuple):
+    """The hosts of a path, and what leads to their history.
+
+    Attributes:
+        listed_zxid, pushed_zxid: the last write of a listing, and the last one by a push.
+        joined_zxid: the last txn in which a report or a trial's znode came or went.
+    """
+
+    table: Table
+    listed_zxid: int
+    pushed_zxid: int
+    joined_zxid: int
+
+    @property
+    def history_zxid(self) -> int:
+        """As long as this stays, the history has nothing new to tell."""
+        return max(self.listed_zxid, self.joined_zxid)
+
+
 def fleet_at(reader: UserView, path: bytes) -> Fleet | None:
     """Return the fleet that a push has named, if `path` is now a pushed folder or one of its files."""
     nearest = dict(_listings_among(reader, (path, parent_of(path))))
@@ -39,7 +58,7 @@ def _listings_among(reader: UserView, paths: tuple[bytes, ...]) -> Iterator[tupl
     return (each for path in paths for each in _readable(reader, path).items() if listing.is_listing(each[1][0]))
 
 
-def table(reader: UserView, path: bytes) -> Table | None:
+def state(reader: UserView, path: bytes) -> HostsState | None:
     """Judge the hosts of `path`, or return None if it has no group. Raises NoAuthError, NoNodeError, StorageError."""
     reader.record(reader.trees.current(), path)
     fleet = fleet_at(reader, path)
@@ -47,12 +66,18 @@ def table(reader: UserView, path: bytes) -> Table | None:
         return None
     # The server writes meanwhile. In this order, a host can only seem late for a moment, and never current too early.
     targets = _group(reader, fleet.group)
-    found = _subtree(reader, path, {each.path for each in targets.targets().values()}).judge(targets)
-    return found._replace(expected_count=fleets.expected_count(fleet, path.decode(), fleet.group))
+    znodes, skipped = _subtree(reader, path, {each.path for each in targets.targets().values()})
+    table = Subtree(path.decode(), znodes, skipped).judge(targets)
+    table = table._replace(expected_count=fleets.expected_count(fleet, path.decode(), fleet.group))
+    joined_zxid = max((stat.pzxid for _, stat in targets.znodes.values()), default=0)
+    return HostsState(table, *Listings(znodes).last_zxids(path.decode()), joined_zxid)
 
 
-def _subtree(reader: UserView, top: bytes, followed: set[str]) -> Subtree:
-    """Read level by level. What programs keep below a pushed file matters only if it is among the `followed` paths."""
+def _subtree(reader: UserView, top: bytes, followed: set[str]) -> tuple[_Znodes, list[str]]:
+    """Return the znodes, and the paths of the unreadable ones.
+
+    What programs keep below a pushed file matters only if it is among the `followed` paths.
+    """
     above = _readable(reader, parent_of(top))
     znodes, skipped, level = dict(above), [], [top]
     while level:
@@ -65,7 +90,7 @@ def _subtree(reader: UserView, top: bytes, followed: set[str]) -> Subtree:
             if not listings.is_listed_file(path) or any(each.startswith(f"{path}/") for each in followed):
                 level += _children(reader, path.encode())
                 _require_few(len(znodes) + len(skipped) + len(level), top)
-    return Subtree(top.decode(), znodes, skipped)
+    return znodes, skipped
 
 
 def _group(reader: UserView, path: str) -> Group:

@@ -20,12 +20,12 @@ async def push(client, top, files, label=None):
     await txn.set(top, listing.encode_version_2(dict.fromkeys(files, listing.NO_MARK), header)).commit()
 
 
-async def offer(client, changes, *, label=None, folders=None):
+async def offer(client, changes, *, label=None, folders=None, top=""):
     """Offer values and other changes by their paths, and return the trial's name. `folders` replaces the proof."""
     prefix, trial = client._chroot.prefix, trials.record_name(client.session_id)
     await client.ensure_path(trials.place_of("/hosts"))
     kinds = {prefix + path: Change.FILE if isinstance(new, bytes) else new for path, new in changes.items()}
-    record = Record(prefix or "/", kinds, PushedVersion(label))
+    record = Record(prefix + top or "/", kinds, PushedVersion(label))
     txn = client.transaction().create(trials.record_path("/hosts", trial), record.encode(), ephemeral=True)
     for path, new in changes.items():
         if isinstance(new, bytes):

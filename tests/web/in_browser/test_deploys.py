@@ -1,5 +1,11 @@
 """Deploys in the web UI: the table of hosts, and their entries in Changes."""
 
+import re
+import subprocess
+import sys
+from contextlib import ExitStack
+from pathlib import Path
+
 import pytest
 from kazoo.client import KazooClient
 from playwright.sync_api import Browser, Page, expect
@@ -31,21 +37,24 @@ def pushed(server: WebUiServer, client: KazooClient) -> None:
     report(client)
 
 
-def open_hosts(browser: Browser, server: WebUiServer, path: str = "/shop", width: int = 1280) -> Page:
-    page = open_page(browser, f"{server.address}#/tree{path}", width=width, is_owner=False)
+def open_hosts(
+    browser: Browser, server: WebUiServer, path: str = "/shop", width: int = 1280, is_owner: bool = False
+) -> Page:
+    page = open_page(browser, f"{server.address}#/tree{path}", width=width, is_owner=is_owner)
     expect(page.locator(".hosts td")).to_have_text(["web1", "/shop", "current", "v1", ""])
     return page
 
 
 @pytest.mark.parametrize("path", ["/shop", "/shop/a"])
 def test_an_edit_is_seen_to_arrive(browser: Browser, server: WebUiServer, client: KazooClient, path: str) -> None:
-    page = open_hosts(browser, server, path)
+    page = open_hosts(browser, server, path, is_owner=True)
     client.set("/shop/a", b"2")
     expect(page.locator(".hosts .tag")).to_have_text("behind")
     report(client)
     expect(page.locator(".hosts .tag")).to_have_text("current")
     client.delete("/hosts/member_1")
-    expect(page.locator(".hosts")).to_have_text("Hosts 0 in /hosts")
+    expect(page.locator(".hosts h2")).to_have_text("Hosts 0 of 1 host in /hosts")
+    expect(page.locator(".hosts .tag")).to_have_text("missing")
 
 
 def test_a_hosts_texts_stay_text_and_fit_a_phone(browser: Browser, server: WebUiServer, client: KazooClient) -> None:
@@ -108,11 +117,71 @@ def test_a_deploy_is_one_entry_and_is_undone_after_a_failed_trial(
     write(server, offering.push, "/shop", {"a": b"2"}, MARKUP)
     write(server, offering.offer, {"/shop/a": b"bad"})
     report(client)
-    expect(newest).to_contain_text(f"Deploy {MARKUP}")
+    expect(newest).to_contain_text("Push stopped")
+    expect(newest.get_by_role("button")).to_have_count(0)
+    deploy = page.locator(".event").nth(1)
+    expect(deploy).to_contain_text(f"Deploy {MARKUP}")
     page.get_by_role("link", name="Show trials and reports").click()
     expect(newest).to_contain_text("/hosts/member_1")
     page.get_by_role("link", name="Hide trials and reports").click()
-    expect(newest).to_contain_text(f"Deploy {MARKUP}")
-    newest.get_by_role("button", name="Undo this").click()
+    expect(deploy).to_contain_text(f"Deploy {MARKUP}")
+    deploy.get_by_role("button", name="Undo this").click()
     confirm(page, "Make 2 writes")
     assert client.get("/shop/a")[0] == b"1"
+
+
+def test_other_writes_do_not_make_an_open_page_read_the_history(
+    browser: Browser, server: WebUiServer, client: KazooClient
+) -> None:
+    page = open_hosts(browser, server, is_owner=True)
+    asked: list[str] = []
+    page.on("request", lambda request: asked.append(request.url))
+    for host in ("web2", "web3"):
+        report(client, host)
+        expect(page.locator(".hosts td").first).to_have_text(host)
+    assert not [url for url in asked if "/api/deploys" in url]
+
+
+def test_a_real_fleet_shows_its_stopped_push_and_its_missing_hosts(
+    browser: Browser, server: WebUiServer, tmp_path: Path
+) -> None:
+    zkstore = [sys.executable, "-m", "zkstore"]
+    options = ["--server", server.hosts, "--report", "/fleet"]
+    (tmp_path / "config").mkdir()
+
+    def push(text: str, label: str, *flags: str) -> int:
+        (tmp_path / "config/site").write_text(text)
+        words = ["push", tmp_path / "config", "/site", "--apply", "--label", label, *options, *flags]
+        return subprocess.run([*zkstore, *words], check=False).returncode
+
+    assert push("good", "v1", "--wait", "0") == 0
+    with ExitStack() as stack:
+        followers = []
+        for name in ("one", "two"):
+            words = [
+                "follow",
+                "/site",
+                tmp_path / name,
+                "--pause",
+                "0",
+                "--health",
+                f"grep -q good {tmp_path}/{name}/site",
+            ]
+            followers.append(stack.enter_context(subprocess.Popen([*zkstore, *words, *options])))
+            stack.callback(followers[-1].terminate)
+        assert push("good too", "v2", "--wait", "2") == 0
+        page = open_page(browser, f"{server.address}#/tree/site")
+        expect(page.locator(".hosts .tag")).to_have_text(["current", "current"])
+        expect(page.locator(".hosts .warned")).to_have_count(0)
+
+        assert push("bad", MARKUP, "--wait", "2") == 1
+        entry = re.compile(rf"Push {re.escape(MARKUP)} stopped\. Nothing was written to /site\..*/(one|two): .*health")
+        expect(page.locator(".stopped")).to_have_text(entry)
+        followers[1].terminate()
+        expect(page.locator(".hosts h2 .warned")).to_have_text("1 of 2 hosts")
+        expect(page.locator(".hosts tbody tr").first).to_have_text(re.compile(r"/two.*missing since \d"))
+    expect(page.locator(".hosts h2 .warned")).to_have_text("0 of 2 hosts")
+    expect(page.locator(".hosts .tag")).to_have_text(["missing", "missing"])
+
+    page.goto(f"{server.address}#/changes/site")
+    expect(page.locator(".event")).to_have_text([entry, re.compile("Deploy v2"), re.compile("Deploy v1")])

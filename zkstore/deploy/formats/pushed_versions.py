@@ -100,6 +100,14 @@ class Listings:
             return _version(header, is_edited=is_edited)
         return None
 
+    def last_zxids(self, top: str) -> tuple[int, int]:
+        """Return the last write of a listing at or below `top`, and the last one by a push. A file has its parent's."""
+        folders = [path for path in self._listings if is_within(path, top)]
+        if not folders and (parent := _split(top)[0]) in self._listings:
+            folders = [parent]
+        written = max((self._znodes[path][1].mzxid for path in folders), default=0)
+        return written, max((self._pushed_zxid(path) or 0 for path in folders), default=0)
+
     def _headers_in(self, top: str) -> dict[str, Header]:
         return {path: each.header for path, each in self._listings.items() if each.header and is_within(path, top)}
 

@@ -6,6 +6,7 @@ import { counted, exactTime, passed, size, time, zxidBefore } from "./display.js
 import { button, escaped, fill, h } from "./dom.js";
 import { fillOrExplain } from "./fallbacks.js";
 import { go, link } from "./router.js";
+import { stopShown } from "./stopped_push.js";
 import { undo } from "./subtrees.js";
 import { pastLink } from "./timeline.js";
 import { TxnFeed } from "./txn_feed.js";
@@ -149,6 +150,7 @@ export function txnShown(txn) {
       "div",
       {},
       "deploy" in txn && [h("strong", {}, `Deploy ${txn.deploy}`), " ", pastLink({ at: zxidBefore(txn.zxid) }, "See the tree before it", { class: "before" })],
+      txn.stopped && stopShown(txn.stopped),
       changes.slice(0, SHOWN),
       txn.count > SHOWN
         ? h(
@@ -162,6 +164,6 @@ export function txnShown(txn) {
     ),
     who(txn),
     pastLink({ at: txn.zxid }, txn.zxid, { class: "zxid", title: "See the tree then" }),
-    about.may_write ? button({ icon: "undo", label: "Undo this", onclick: doing(() => undo(`Undo ${txn.zxid}`, { what: "txn", at: txn.zxid })) }) : null,
+    about.may_write && txn.count ? button({ icon: "undo", label: "Undo this", onclick: doing(() => undo(`Undo ${txn.zxid}`, { what: "txn", at: txn.zxid })) }) : null,
   );
 }

@@ -1,23 +1,28 @@
+import { about } from "./about.js";
 import { apiGet } from "./api.js";
-import { counted, number } from "./display.js";
+import { counted, exactTime, number, time } from "./display.js";
 import { h, table } from "./dom.js";
 import { refill } from "./focus.js";
 import { claim } from "./freshness.js";
 import { Refresher } from "./refresh.js";
 import { link } from "./router.js";
+import { stopShown } from "./stopped_push.js";
 
 const TAGS = /** @type {Record<string, string>} */ ({ current: "created", failed: "deleted", behind: "deleted" });
 
 /** The hosts of a pushed folder or file, and the version that each runs. It is empty and idle at any other znode. */
 export class HostsPanel {
-  constructor() {
-    this.element = h("div", { class: "uses hosts" });
+  /** @param {HTMLElement} element */
+  constructor(element) {
+    this.element = element;
     this.path = this.drawn = "";
     /** The zxid of the table, or "" if the table may change without a txn. */
     this.zxid = "";
+    /** What the history has last told, and for which path and `history_zxid`. */
+    this.told = { key: "", past: {} };
     this.refresher = new Refresher(this.element, () => this.ask(), (answer) => this.draw(answer), {
       pauseMs: 0,
-      health: ({ lines }) => lines?.filter((/** @type {any} */ each) => TAGS[each.state] === "deleted") ?? null,
+      health: ({ lines, head_count, past }) => [lines?.filter((/** @type {any} */ each) => TAGS[each.state] === "deleted"), head_count, past],
     });
   }
 
@@ -25,7 +30,7 @@ export class HostsPanel {
   turnTo(path) {
     if (path !== this.path) {
       this.path = path;
-      this.drawn = this.zxid = "";
+      this.drawn = this.zxid = this.told.key = "";
       this.refresher.clear();
     }
     this.renew();
@@ -41,11 +46,24 @@ export class HostsPanel {
   }
 
   /** A refusal takes the table's place, and so does any failure while there are no rows to turn grey. */
-  ask() {
-    return apiGet("hosts", { path: this.path }).catch((error) => {
+  async ask() {
+    const { path } = this;
+    const { history_zxid, ...found } = await apiGet("hosts", { path }).catch((error) => {
       if (this.drawn && error.status !== 403) throw error;
       return { error: error.message };
     });
+    return { ...found, past: found.group && about.sees_past ? await this.pastOf(path, history_zxid) : {} };
+  }
+
+  /** Read the history only if it has news, since the table is read after every txn. @param {string} path @param {string} zxid */
+  async pastOf(path, zxid) {
+    const key = `${zxid} ${path}`;
+    if (key !== this.told.key) {
+      const past = await apiGet("deploys", { path }).catch((error) => ({ error: error.message, mayPass: !error.status || error.status === 503 }));
+      if (past.mayPass) return past; // the next table asks again
+      this.told = { key, past };
+    }
+    return this.told.past;
   }
 
   /** @param {any} answer */
@@ -57,10 +75,11 @@ export class HostsPanel {
   }
 }
 
+const when = (/** @type {number} */ ms) => h("time", { title: exactTime(ms) }, time(ms));
 const remark = (/** @type {string} */ text) => h("p", { class: "quiet" }, text);
 
 /** @param {any} found */
-function shown({ group, lines, line_count, head_count, unreadable_count }) {
+function shown({ group, lines, line_count, head_count, unreadable_count, expected_count, past }) {
   const to = (/** @type {string} */ path) => h("a", { href: link({ view: "tree", path }) }, path);
   const rows = lines.map((/** @type {any} */ each) => [
     [each.host, each.members > 1 && ` (${each.members} times)`],
@@ -69,9 +88,21 @@ function shown({ group, lines, line_count, head_count, unreadable_count }) {
     each.version,
     each.problem,
   ]);
+  const isShort = head_count < expected_count && !unreadable_count;
+  const heads = isShort ? h("strong", { class: "warned" }, `${number(head_count)} of ${counted(expected_count, "host")}`) : number(head_count);
+  const missing = (past.left ?? []).map((/** @type {any} */ each) => [
+    each.host,
+    to(each.path),
+    h("span", { class: "tag deleted" }, claim("missing")),
+    "",
+    ["missing since ", when(each.time_ms)],
+  ]);
   return [
-    h("h2", {}, "Hosts ", h("small", {}, claim(number(head_count)), " in ", to(group))),
-    rows.length > 0 && table(["Host", "Path", "State", "Version", "Problem"], rows),
+    past.stopped && h("div", { class: "box stopped" }, when(past.stopped.time_ms), " ", stopShown(past.stopped)),
+    h("h2", {}, "Hosts ", h("small", {}, claim(heads), " in ", to(group))),
+    rows.length + missing.length > 0 && table(["Host", "Path", "State", "Version", "Problem"], [...missing, ...rows]),
+    past.left_count > missing.length && remark(`and ${counted(past.left_count - missing.length, "other missing host")}`),
+    past.error && remark(`Stopped pushes and missing hosts cannot be shown: ${past.error}`),
     line_count > rows.length && remark(`and ${counted(line_count - rows.length, "other")}`),
     unreadable_count > 0 && remark(`You may not read ${counted(unreadable_count, "report")}.`),
   ];

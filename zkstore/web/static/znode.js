@@ -11,7 +11,6 @@ import { closed, fillOrExplain } from "./fallbacks.js";
 import { redraw, refill } from "./focus.js";
 import { FORMATS, recognise, show } from "./formats.js";
 import { markFailure } from "./freshness.js";
-import { HostsPanel } from "./hosts.js";
 import { panel } from "./recipes.js";
 import { roleMembers } from "./roles.js";
 import { here, link, ROOT_TAB } from "./router.js";
@@ -46,7 +45,10 @@ export class ZnodePane {
     this.renewed = null;
     this.isRenewing = false;
     this.use = panel();
-    this.hosts = new HostsPanel();
+    this.hosts = h("div", { class: "uses hosts" });
+    this.hostsPath = "";
+    /** @type {import("./hosts.js").HostsPanel | null} */
+    this.hostsPanel = null;
     /** @type {Chosen} the user's selection, which is kept when the znode changes */
     this.chosen = { path: "/", format: "" };
   }
@@ -90,9 +92,20 @@ export class ZnodePane {
     await this.renewed?.(znode);
   }
 
+  /** Few znodes have hosts, so their script is not part of the first load. @param {string} path "" for none */
+  async showHosts(path) {
+    this.hostsPath = path;
+    if (path && !this.hostsPanel) {
+      const script = await import("./hosts.js").catch(() => null);
+      if (script) this.hostsPanel ??= new script.HostsPanel(this.hosts);
+    }
+    if (this.hostsPanel) this.hostsPanel.turnTo(this.hostsPath);
+    else fill(this.hosts, this.hostsPath && "To see the hosts, reload the page.");
+  }
+
   /** Keep the panels up to date. A znode with few children may become a lock or a service. @param {{zxid?: string}} facts */
   hear(facts) {
-    this.hosts.hear(facts);
+    this.hostsPanel?.hear(facts);
     const count = this.znode?.stat.num_children ?? 0;
     if (this.use.element.childElementCount || (count && count <= FEW_CHILDREN)) this.use.hear(facts);
   }
@@ -107,10 +120,10 @@ export class ZnodePane {
     const tab = name in TABS ? name : "";
     const body = h("div", { class: "tab-body", role: "tabpanel" });
     // The hosts stay in the page, because moving them would drop their focus and selection whenever a push arrives.
-    const hosts = this.hosts.element;
+    const hosts = this.hosts;
     for (const each of [...this.element.children]) if (each !== hosts) each.remove();
     if (!hosts.parentNode) this.element.append(hosts);
-    this.hosts.turnTo(znode.has_hosts && !tab ? znode.path : "");
+    this.showHosts(znode.has_hosts && !tab ? znode.path : "");
     hosts.after(body);
     hosts.before(
       crumbs(place.path),
@@ -187,7 +200,7 @@ export class ZnodePane {
   /** @param {Place} place @param {{status: number, message: string}} error */
   drawMissing(place, error) {
     this.missing = place.at ? "" : place.path;
-    this.hosts.turnTo("");
+    this.showHosts("");
     const isGone = error.status === 404;
     if (error.status === 403) {
       const why = closed(place.at && !about.sees_past ? "the past" : "this znode");
