@@ -33,7 +33,7 @@ PARTS: Final = {
     "Reference: programs": {
         "clients": "connect with asyncio, trio, threads, kazoo, Java or the shell",
         "frameworks": "use the client in Django, FastAPI, Celery and gunicorn; handle forks and SIGTERM",
-        "push-and-follow": "run a follower under systemd or for a container; `.env` files; rules of push and follow",
+        "push-and-follow": "trials of a push, bad edits and health checks; a follower under systemd or for a container",
         "keep-copies-current": "unknown keys in settings, reloads of mirrors, formats of services",
         "coordinate-workers": "barriers and partitioners; cancellation; the limits of queues",
         "tune-tests": "the arguments and servers of a sweep; tests that fork or patch",
