@@ -285,11 +285,11 @@ def test_an_unreadable_znode_stops_a_push_only_if_it_is_pushed_and_not_excluded(
 
 
 def test_a_wait_ignores_locks_and_what_is_excluded_or_unreadable(push, program, report):
-    push(*WAIT, 0)
+    push(*WAIT, 1, "--timeout", "1ms", code=1)
     program.create("/shop/closed", acl=[OPS])
     program.create("/shop/own/state", makepath=True)
     program.set("/shop", program.get("/shop")[0])
-    push("--apply")
+    push("--apply", "--at-once")
     report("web1")
     report("web2", "/shop/closed", problem="the check failed")
     report("web3", "/shop/own/state", problem="the check failed")
