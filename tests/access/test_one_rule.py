@@ -130,8 +130,6 @@ async def test_a_new_znode_gets_its_parents_acl_or_the_tool_asks(tool, kind, has
         await getattr(tools, tool)()
         if kind in ASKS[tool]:
             assert tools.created() is None
-        elif (tool, kind, has_login) == ("follow", "open", True):
-            assert tools.created() == user + READ_ACL
         else:
             assert tools.created() == acl
 
