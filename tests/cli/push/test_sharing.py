@@ -2,11 +2,13 @@
 
 import re
 import shlex
+import time
 
 import pytest
 from kazoo.security import READ_ACL_UNSAFE
 
 from tests.cli.push.steps import AS_OPS, BRIEFLY, OPS, WAIT, before_commit, offered, write
+from tests.waiting import wait_until
 from zkstore.deploy.formats import listing
 from zkstore.deploy.formats.listing import Header
 
@@ -346,3 +348,19 @@ def test_listing_1_is_trusted_and_is_upgraded_by_the_first_push_that_writes(push
     assert [listing.is_version_1(data) for data in values(program, "frozen", "nginx")] == [True, False]
     write(folder, {"nginx/site.conf": b"2"})
     push("--apply")
+
+
+@pytest.mark.parametrize(("flags", "is_final"), [((), False), (("--at-once",), True)])
+def test_an_edit_that_a_push_only_takes_over_gets_a_new_time_only_by_force(push, program, folder, flags, is_final):
+    def time_ms(path):
+        return listing.parse(path, program.get(path)[0]).header.time_ms
+
+    write(folder, {"web/port": b"80", "app/threads": b"4"})
+    push("--apply")
+    first_ms = time_ms("/shop/web")
+    program.set("/shop/web/port", b"bad")
+    write(folder, {"web/port": b"bad", "app/threads": b"8"})
+    wait_until(lambda: time.time() * 1000 > first_ms + 1)
+    push("--apply", *flags)
+    assert time_ms("/shop/app") == time_ms("/shop") > first_ms
+    assert (time_ms("/shop/web") > first_ms) == is_final

@@ -115,7 +115,7 @@ class Listings:
         """Order by zxid, since the pushers' clocks may differ. But an undo or a restore gives old values new zxids."""
         zxids = {path: zxid for path in headers if (zxid := self._pushed_zxid(path)) is not None}
         if len(zxids) == len(headers):
-            return max(zxids, key=zxids.__getitem__)
+            return max(zxids, key=lambda path: (zxids[path], headers[path].time_ms or 0))
         return max(headers, key=lambda path: headers[path].time_ms or 0)
 
     def _pushed_zxid(self, folder: str) -> int | None:

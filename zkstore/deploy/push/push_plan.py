@@ -9,15 +9,17 @@ from collections import defaultdict
 from collections.abc import Container, Mapping
 from dataclasses import dataclass, field
 from enum import Enum
+from functools import cached_property
 from typing import Final, NamedTuple
 
 from zkstore.client.recipes.mirror_copy import Znode
 from zkstore.deploy.formats import listing
 from zkstore.deploy.formats.listing import Header
+from zkstore.deploy.formats.pushed_versions import Listings
 from zkstore.deploy.formats.trials import Change
 from zkstore.deploy.push.push_fleets import PushFleets
 from zkstore.deploy.push.pushed_tree import PushedTree, name_of
-from zkstore.model.text_paths import child_of, parent_of
+from zkstore.model.text_paths import ancestors, child_of, parent_of
 
 Content = bytes | frozenset[str]
 """A file's bytes, or the names in a folder."""
@@ -218,10 +220,11 @@ class _Planner:
         # The listings come last, because the files decide them.
         for path, index in created.items():
             self._plan.steps[index] = Operation(
-                Verb.CREATE, path, None, self._listing_of(path, self._folders[path].marks)
+                Verb.CREATE, path, None, self._listing_of(path, self._folders[path].marks, self._stamp)
             )
+        changed = {folder for path in changes_of(self._wanted, self._tree, self._plan) for folder in ancestors(path)}
         for path in updated:
-            self._update_folder(path)
+            self._update_folder(path, keeps_files=path not in changed)
             self._plan.unpushed += filter(self._is_unpushed, self._tree.children(path))
         self._plan.unpushed.sort()
         return self._plan
@@ -344,13 +347,13 @@ class _Planner:
         if path != self._tree.top:
             self._folders[parent_of(path)].marks[name_of(path)] = mark
 
-    def _update_folder(self, path: str) -> None:
+    def _update_folder(self, path: str, *, keeps_files: bool = False) -> None:
         old, folder, found = self._tree.znodes[path], self._folders[path], self._tree.listing(path)
         before = found.marks if found else {}
         excluded = {
             name: self._excluded_mark(child) for name in before if self._is_excluded(child := child_of(path, name))
         }
-        write = Operation(Verb.SET, path, old, self._listing_of(path, folder.marks | excluded))
+        write = Operation(Verb.SET, path, old, self._listing_of(path, folder.marks | excluded, self._stamp))
         if not self._choices.has_listings:
             is_written = listing.is_listing(old.data)  # An earlier push has left it.
         elif found is None:
@@ -367,6 +370,8 @@ class _Planner:
             has_old_group = found.header and found.header.group not in (None, self._fleet_fields(path)[0])
             if (is_outdated or has_old_group) and before and not is_written:
                 self._plan.upgrades[path] = write
+            if is_written and keeps_files and not self._stamp.is_forced:
+                write = write._replace(data=self._listing_of(path, folder.marks | excluded, self._last_stamp(path)))
         self._plan.steps.append(write if is_written else Operation(Verb.CHECK, path, old))
 
     def _excluded_mark(self, path: str) -> str:
@@ -381,10 +386,19 @@ class _Planner:
         self._plan.steps.append(Operation(Verb.CHECK, path, old))
         return listing.NO_MARK
 
-    def _listing_of(self, path: str, marks: Mapping[str, str]) -> bytes | None:
+    def _last_stamp(self, path: str) -> Stamp:
+        """A folder's hosts try no push that leaves its files alone. To them, a new time would make an edit final."""
+        last = self._listings.version_at(path)
+        return self._stamp if last is None else self._stamp._replace(time_ms=last.time_ms)
+
+    @cached_property
+    def _listings(self) -> Listings:
+        return Listings(self._tree.znodes)
+
+    def _listing_of(self, path: str, marks: Mapping[str, str], stamp: Stamp) -> bytes | None:
         if not self._choices.has_listings:
             return None
-        old, stamp = self._tree.znodes.get(path), self._stamp
+        old = self._tree.znodes.get(path)
         group, wait = self._fleet_fields(path)
         header = Header.after_write(old and old.stat)._replace(label=stamp.label, time_ms=stamp.time_ms)
         return listing.encode_version_2(marks, header._replace(group=group, wait=wait))
