@@ -13,10 +13,12 @@ ONE, TWO = PushedVersion("one", 1), PushedVersion("two", 2)
 class Host:
     """A host with one file, which makes an attempt each second. It fails on the values in `bad`."""
 
-    def __init__(self, *, is_file=False, good=None, path="good"):
+    def __init__(self, *, is_file=False, good=None, path="good", pushed=ONE):
         self.probation = Probation(good, is_file=is_file)
         self.now_s, self.loads, self.bad = 0, [], {"bad"}
-        self.write(path)
+        self.check_s = 0  # how long its health check takes to fail
+        self.starts_again_s = 0  # until when its command fails on good files
+        self.write(path, pushed)
 
     def write(self, value, pushed=ONE, seconds=20):
         self.path = Release({b"a": value.encode()}, pushed)
@@ -31,7 +33,11 @@ class Host:
             live = self.probation.fallback or self.path
             if self.loads[-1:] != [value := live.files[b"a"].decode()]:
                 self.loads.append(value)
-            self.probation.note_result(live, "it fails" if value in self.bad else "", self.now_s)
+            if value not in self.bad and self.now_s < self.starts_again_s:
+                self.probation.note_result(live, "it cannot start", self.now_s, checked_at_s=None)
+            else:
+                problem = "it fails" if value in self.bad else ""
+                self.probation.note_result(live, problem, self.now_s, checked_at_s=self.now_s - self.check_s)
         return self.loads[count:]
 
 
@@ -72,6 +78,37 @@ def test_a_write_that_changes_no_file_is_no_reason_to_try_again_even_if_its_vers
 @pytest.mark.parametrize(("is_edited", "loads"), [(True, ["bad", "good"]), (False, ["bad"])])
 def test_an_edit_of_one_followed_file_is_no_push_although_its_folder_has_had_one(is_edited, loads):
     assert Host(is_file=True).write("bad", TWO._replace(is_edited=is_edited)) == loads
+
+
+def test_a_check_that_has_waited_for_long_need_not_fail_twice():
+    host = Host()
+    host.check_s = 10
+    assert host.write("bad", seconds=2) == ["bad", "good"]
+
+
+@pytest.mark.parametrize(("refused_s", "loads"), [(15, ["bad", "good"]), (100, ["bad", "good", "bad"])])
+def test_a_host_waits_for_a_supervisor_that_refuses_to_restart_at_once(refused_s, loads):
+    host = Host()
+    host.starts_again_s = host.now_s + refused_s
+    assert host.write("bad", seconds=60) == loads
+
+
+def test_edits_that_keep_coming_do_not_hide_a_failure():
+    host = Host()
+    host.bad |= {"bad 1", "bad 2"}
+    assert host.write("bad 1", seconds=2) + host.write("bad 2", seconds=3) == ["bad 1", "bad 2", "good"]
+
+
+def test_the_undo_of_a_fix_is_an_edit_but_a_push_that_keeps_a_shared_file_is_final():
+    host = Host()
+    host.write("fixed", TWO)
+    assert host.write("bad", ONE._replace(is_edited=True)) == ["bad", "fixed"]
+    assert host.write("bad", PushedVersion("three", 3, is_edited=True)) == ["bad"]
+
+
+def test_an_edit_after_a_push_that_a_host_has_missed_is_on_probation():
+    host = Host(good=Release({b"a": b"good"}, ONE), path="bad", pushed=TWO._replace(is_edited=True))
+    assert host.loads == ["bad", "good"]
 
 
 def test_a_host_that_was_not_well_keeps_an_edit():

@@ -13,6 +13,8 @@ from zkstore.deploy.follow.contents import Files
 lazy from zkstore.deploy.formats.pushed_versions import PushedVersion
 
 PATIENCE_S: Final = 3.0
+RESTART_PATIENCE_S: Final = 30.0
+"""How long the command may fail on the last good files. A supervisor often refuses to restart what has just crashed."""
 
 
 class Release(NamedTuple):
@@ -57,7 +59,7 @@ class Probation:
         self._state = State.FOLLOWING
         self._path = good  # the newest files of PATH, with the newest push that is known
         self._is_final = False  # whether their last change was a push
-        self._judged: Files | None = None
+        self._is_new = True  # whether it has not seen PATH yet
         self.good = good
         self.reason = ""
         self.due_s: float | None = None
@@ -72,29 +74,38 @@ class Probation:
         before = self._path or Release({}, None)
         is_push = self._is_push(path.pushed, before.pushed)
         if is_push or path.files != before.files:
+            if is_push or self._state is not State.FOLLOWING:  # Otherwise a busy file would hide a failure for ever.
+                self.due_s = None
             self._state, self._is_final = State.FOLLOWING, is_push
+        self._is_new = False
         self._path = Release(path.files, path.pushed or before.pushed)
 
     def _is_push(self, new: PushedVersion | None, old: PushedVersion | None) -> bool:
         if new is None:
             return False
-        if self._is_file and new.is_edited:  # It has not seen the pushes that changed only other files of its folder.
+        if old is None:
+            return not (new.is_edited and (self._is_file or self._is_new))
+        if not new.is_edited:
+            # A push that changes no file has had no trial. It may bring a label, but keeps the time unless forced.
+            return (new.time_ms or new.label) != (old.time_ms or old.label)
+        # The edit may have come after a push that this host has not seen: while it was away, or to other files.
+        if self._is_file or self._is_new:
             return False
-        # A push that changes no file has had no trial. It may bring a label, but keeps the time unless it is forced.
-        return old is None or (new.time_ms or new.label) != (old.time_ms or old.label)
+        # A push keeps the edits of shared files. An undo, or the deletion of a folder, brings an older time back.
+        return (new.time_ms or 0) > (old.time_ms or 0)
 
     def note_trial(self) -> None:
         """Note that the host switches to an offer, which ends any failure that is being timed."""
         self.due_s = None
 
-    def note_result(self, live: Release, problem: str, now_s: float) -> bool:
-        """Note how the command and the health check fare on the live files. Return whether to switch now."""
+    def note_result(self, live: Release, problem: str, now_s: float, *, checked_at_s: float | None) -> bool:
+        """Note how the command and the health check fare on the live files. Return whether to switch now.
+
+        `checked_at_s` is when the health check began, or None if the command has failed.
+        """
         before = self.fallback
-        if live.files != self._judged:
-            self.due_s = None
-        self._judged = live.files
         if problem:
-            self._note_failure(live, problem, now_s)
+            self._note_failure(live, problem, now_s, checked_at_s)
         else:
             self._note_success(live)
         return (self.fallback is None) != (before is None)
@@ -106,19 +117,29 @@ class Probation:
         else:
             self._state, self.good = State.FOLLOWING, live
 
-    def _note_failure(self, live: Release, problem: str, now_s: float) -> None:
+    def _note_failure(self, live: Release, problem: str, now_s: float, checked_at_s: float | None) -> None:
         if self._state is State.FOLLOWING and not self._is_edit(live):
             self.good = self.due_s = None
-        elif self._state is State.WAITING:
+            return
+        if self._state is State.WAITING:
             self.due_s = None
-        elif self.due_s is None:
-            self.due_s = now_s + PATIENCE_S
-        elif now_s >= self.due_s:
-            if self._state is State.FOLLOWING:
-                self.reason = problem
-            elif self._state is State.GOING_BACK:  # The edit is not to blame.
-                self.good = None
-            self._state, self.due_s = _AFTER_FAILURE[self._state], None
+            return
+        if self.due_s is None:
+            self.due_s = self._end_of_patience_s(now_s, checked_at_s)
+        if now_s < self.due_s:
+            return
+        if self._state is State.FOLLOWING:
+            self.reason = problem
+        elif self._state is State.GOING_BACK:  # The edit is not to blame.
+            self.good = None
+        self._state, self.due_s = _AFTER_FAILURE[self._state], None
+
+    def _end_of_patience_s(self, now_s: float, checked_at_s: float | None) -> float:
+        if checked_at_s is not None:  # A check that waits for a slow start has been failing all that time.
+            return checked_at_s + PATIENCE_S
+        if self._state is State.GOING_BACK:
+            return now_s + RESTART_PATIENCE_S
+        return now_s + PATIENCE_S
 
     def _is_edit(self, live: Release) -> bool:
         """Return whether an edit has brought the live files to a host that was well."""

@@ -69,6 +69,7 @@ class Applier:
         self._state = State.COMMAND_DUE
         self._problem = ""  # why it is KILLED or SICK
         self._repetition: anyio.CancelScope | None = None
+        self._checked_at_s = -math.inf
         self._switched = anyio.Event()
         self._want_command()
 
@@ -133,6 +134,11 @@ class Applier:
     def is_running_the_files(self) -> bool:
         """Whether the live files have had their command, if they need one."""
         return self._state in RUNNING
+
+    @property
+    def checked_at_s(self) -> float | None:
+        """When the last health check began, or None while the live files still need their command."""
+        return self._checked_at_s if self.is_running_the_files else None
 
     @property
     def killed(self) -> str:
@@ -210,6 +216,7 @@ class Applier:
         """Return the problem, or "" if it passes."""
         assert self._programs.health is not None
         line = ["/bin/sh", "-c", self._programs.health]
+        self._checked_at_s = anyio.current_time()
         try:
             await programs.run(
                 "the health check", line, limit_s=self._programs.kill_after_s, say=say, is_quiet=is_quiet

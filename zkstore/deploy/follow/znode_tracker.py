@@ -182,7 +182,8 @@ class Tracker:
         self._plan_retry(outcome)
         # A copy that has vanished got no health check.
         if (files := self._applier.files) is not None and not self._applier.needs_healing():
-            if probation.note_result(Release(files, self._reporter.pushed), service.problem, anyio.current_time()):
+            live, checked_at_s = Release(files, self._reporter.pushed), self._applier.checked_at_s
+            if probation.note_result(live, service.problem, anyio.current_time(), checked_at_s=checked_at_s):
                 self._retry_s, self.is_due = RETRY_S_MIN, True
             if probation.due_s is not None:
                 self._retry_at_s = min(self._retry_at_s, probation.due_s)
