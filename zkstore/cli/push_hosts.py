@@ -17,7 +17,7 @@ from zkstore.deploy.formats.trials import TrialStep
 from zkstore.deploy.push import push_sender
 from zkstore.deploy.push.push_sender import Prepared, Push
 from zkstore.deploy.trial import earlier_pushes
-from zkstore.deploy.trial.trial import Trial, TrialState, has_hosts, make_group, needs_trial
+from zkstore.deploy.trial.trial import Trial, TrialState, has_hosts, make_group, may_be_run, needs_trial
 from zkstore.deploy.trial.trial_znodes import StoppedError
 from zkstore.errors import NoAuthError
 from zkstore.model import escaping
@@ -50,7 +50,9 @@ class Deploy:
 
     async def try_and_write(self, client: Client, new_client: Callable[[], Client], push: Push) -> Prepared | None:
         """Return the plan that was written or refused, or None after a stop."""
-        is_needed = partial(needs_trial, push)
+        async with push_sender.failing_in_long_outage(client):
+            is_run = await client.retry(may_be_run, client, push)
+        is_needed = partial(needs_trial, push, is_run=is_run)
         first = await push_sender.run(client, push, applies=True, unless=is_needed)
         if first.plan.is_refused or not is_needed(first):
             return first

@@ -5,6 +5,7 @@ import pytest
 from tests.cli.push.fleet import REPORT, Fleet, Host, acl, held_in_first_wave
 from tests.cli.push.steps import WAIT, write
 from tests.interop.processes import ServerProcess
+from tests.waiting import wait_until
 from zkstore.deploy.formats import listing
 
 NOT_BAD = "! grep -rq bad live/"
@@ -76,6 +77,64 @@ def test_a_new_path_below_a_named_one_is_tried(fleet, path):
     fleet.push({"a": "good"}, path=path, folder="new").ends(0, "trying on")
     assert (host.home / "live" / path.removeprefix("/shop/app/") / "a").read_text() == "good\n"
     fleet.push({"site.conf": "v2"}).ends(0, "trying on")
+
+
+def leave_old_group(fleet, path, group):
+    """Give a listing a group without a number, as 0.12.0 wrote it."""
+    data, stat = fleet.admin.get(path)
+    found = listing.parse(path, data)
+    beside = listing.parse("", fleet.admin.get("/shop/app")[0]).header.group.removesuffix("/hosts")
+    header = found.header._replace(czxid=stat.czxid, version=stat.version + 1, group=beside + group)
+    fleet.admin.set(path, listing.encode_version_2(found.marks, header))
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize("old_group_exists", [True, False])
+def test_a_subfolder_with_a_former_group_is_tried_on_the_hosts_of_the_top(fleet, old_group_exists):
+    fleet.push({"sub/a": "1", "sub/deep/a": "1", "same/a": "1"}).ends(0)
+    if old_group_exists:
+        fleet.admin.create("/shop/old")
+    for name, group in (("sub", "/shop/old"), ("sub/deep", "/shop/typo"), ("same", "/shop/old")):
+        leave_old_group(fleet, f"/shop/app/{name}", group)
+    fleet.follow(1, then=NOT_BAD)
+    fleet.push({"sub/deep/a": "bad"}).ends(1, "1 host went back")
+    fleet.push({"sub/deep/a": "2", "site.conf": "v2"}).ends(0, "trying on")
+    groups = [named(fleet.admin, f"/shop/app/{name}")[0] for name in ("sub", "sub/deep", "same")]
+    assert groups == ["hosts", "hosts", "old"]
+
+
+@pytest.mark.heavy
+def test_a_subfolder_keeps_a_group_without_a_number_in_which_its_hosts_are(fleet):
+    fleet.push({"sub/site.conf": "s1"}).ends(0)
+    leave_old_group(fleet, "/shop/app/sub", "/shop/own")
+    fleet.admin.create("/shop/own")
+    assert "/shop/own has 0 of 1 hosts" in fleet.push({"sub/site.conf": "s2"}, *NO_PATIENCE).ends(1)
+    fleet.follow(1)
+    own = Host(fleet, "own", "/shop/app/sub", report=("--report", "/shop/own"), then=NOT_BAD)
+    wait_until(lambda: own.ran and len(fleet.admin.get_children("/shop/own")) == 2, lambda: own.process.said)
+    fleet.push({"sub/site.conf": "bad"}).ends(1, "1 host went back")
+    fleet.push({"sub/site.conf": "s2"}).ends(0, "own/live")
+    assert named(fleet.admin, "/shop/app/sub") == ("own", None)
+
+
+@pytest.mark.heavy
+def test_a_deleted_path_that_hosts_still_run_is_tried(fleet):
+    (host,) = fleet.follow(1, then=NOT_BAD)
+    wait_until(lambda: fleet.reports()[0].runs, lambda: host.process.said)
+    fleet.admin.delete("/shop/app", recursive=True)
+    fleet.push({"site.conf": "bad"}, *REPORT).ends(1, "trying on", "no file was written")
+    assert (fleet.admin.exists("/shop/app"), host.ran[-1]) == (None, "v1")
+    fleet.push({"site.conf": "v2"}, *REPORT).ends(0, "trying on", "applied by 1")
+    assert named(fleet.admin, "/shop/app") == ("hosts", 1)
+
+
+@pytest.mark.heavy
+def test_a_first_push_is_not_tried_on_hosts_that_wait_without_files(fleet):
+    fleet.follow(1)
+    new = Host(fleet, "new", "/shop/new")
+    wait_until(lambda: sum(bool(each.session_id) for each in fleet.reports()) == 2, lambda: new.process.said)
+    said = fleet.push({"site.conf": "n1"}, *REPORT, path="/shop/new", folder="first").ends(0, "applied by 1")
+    assert "checking on" not in said
 
 
 @pytest.mark.heavy

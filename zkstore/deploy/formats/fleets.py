@@ -4,14 +4,14 @@ The listings below it have a copy of the group, for a pusher that cannot see the
 listing had a number, and all looked like copies.
 """
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 from typing import Final, NamedTuple
 
 from zkstore.deploy.formats import listing
 from zkstore.deploy.formats.listing import Header, Listing
 from zkstore.deploy.formats.pushed_versions import Znodes, is_path
-from zkstore.model.text_paths import ancestors
+from zkstore.model.text_paths import ancestors, is_within
 
 _NO_HEADER: Final = Header(0, listing.NO_VERSION)
 
@@ -25,11 +25,17 @@ class Fleet(NamedTuple):
 
 
 class Fleets:
-    """The fleets that the listings among some znodes remember."""
+    """The fleets that the listings among some znodes remember, without the copies of the `stale` ones."""
 
-    def __init__(self, znodes: Znodes) -> None:
+    def __init__(self, znodes: Znodes, stale: Collection[Fleet] = ()) -> None:
         headers = {path: _header_with_group(data) for path, (data, _) in znodes.items()}
-        self._headers: Mapping[str, Header] = {path: header for path, header in headers.items() if header}
+        self._headers: Mapping[str, Header] = {
+            path: header for path, header in headers.items() if header and not _is_copy_of(stale, path, header)
+        }
+
+    def has_copy_at(self, path: str) -> bool:
+        """Return whether a listing has a group, but no number."""
+        return path in self._headers and self._headers[path].wait is None
 
     def at(self, path: str) -> Fleet | None:
         """Return the fleet of the nearest named path at or above `path`. The znodes must include those above.
@@ -68,6 +74,10 @@ def with_fleet_of(live: bytes | None, data: bytes | None) -> bytes | None:
     """Return what an undo or a restore writes for `data`. The files go back in time, but the hosts are today's."""
     header = _header_with_group(live)
     return data if header is None else with_fleet(data, header.group, header.wait)
+
+
+def _is_copy_of(fleets: Collection[Fleet], path: str, header: Header) -> bool:
+    return header.wait is None and any(each.group == header.group and is_within(path, each.path) for each in fleets)
 
 
 def _header_with_group(data: bytes | None) -> Header | None:

@@ -5,6 +5,7 @@ from collections.abc import Iterable
 from zkstore.deploy.formats.fleets import Fleet, Fleets
 from zkstore.deploy.push.pushed_tree import PushedTree
 from zkstore.errors import ClientError
+from zkstore.model.text_paths import is_within
 
 
 class PushFleets:
@@ -18,7 +19,8 @@ class PushFleets:
 
     def __init__(self, tree: PushedTree, group: str | None, wait: int | None) -> None:
         self._top = tree.top
-        self._stored = Fleets(tree.above | tree.znodes)
+        self._stored = Fleets(tree.above | tree.znodes, tree.stale)
+        self._stale = frozenset(tree.stale)
         self.remembered = self._stored.at(tree.top)
         self.asked = self._asked(group, wait)
         is_repeated = wait is None and self.asked == self.remembered
@@ -55,6 +57,10 @@ class PushFleets:
         stored = self._stored.at(path)
         return self.named if self.named and stored == self.remembered else stored
 
+    def may_be_stale(self, fleet: Fleet) -> bool:
+        """Return whether a fleet is a subfolder's, and known only from a copy of its group."""
+        return fleet.path != self._top and is_within(fleet.path, self._top) and self._stored.has_copy_at(fleet.path)
+
     def needed(self, changed: Iterable[str]) -> set[Fleet]:
         """Return the fleets whose hosts must be there before these paths are written.
 
@@ -67,4 +73,5 @@ class PushFleets:
 
     def covered(self, paths: Iterable[str]) -> set[Fleet]:
         """Return the fleets in whose groups other pushes of these paths may wait, or will."""
-        return {fleet for path in paths for fleet in (self._stored.at(path), self.at(path)) if fleet}
+        found = {fleet for path in paths for fleet in (self._stored.at(path), self.at(path)) if fleet}
+        return found | self._stale

@@ -18,7 +18,7 @@ from zkstore.deploy.formats.fleets import Fleet
 from zkstore.deploy.formats.pushed_versions import Listings, PushedVersion
 from zkstore.deploy.formats.report_table import Subtree
 from zkstore.deploy.formats.trials import Change
-from zkstore.deploy.push import push_acls, push_plan, push_txn, tree_reading
+from zkstore.deploy.push import push_acls, push_plan, push_txn, stale_groups, tree_reading
 from zkstore.deploy.push.push_fleets import PushFleets
 from zkstore.deploy.push.push_plan import Choices, Content, Operation, Plan, Stamp, Verb
 from zkstore.deploy.push.push_txn import Pusher, Txn
@@ -181,7 +181,7 @@ async def _prepare(client: Client, push: Push) -> Prepared:
     for path, (data, _) in tree.above.items():  # A later format may name hosts that this release would overlook.
         listing.parse_to_rewrite(path, data)
     await _require_same_listings(client, tree)
-    plan = _plan(push, tree)
+    plan = await _plan_without_stale_groups(client, push, tree)
     if push.top not in tree.znodes:
         plan.steps[:0] = [
             Operation(Verb.CREATE, path, None) for path in await new_acls.missing_parents(client, push.top)
@@ -210,6 +210,17 @@ async def _prepare(client: Client, push: Push) -> Prepared:
         " or raise --max-bytes up to the servers' jute.maxbuffer"
     )
     return Prepared(plan, access, txn, tree)
+
+
+async def _plan_without_stale_groups(client: Client, push: Push, tree: PushedTree) -> Plan:
+    """A stale group may hide another one, further up."""
+    while True:
+        plan = _plan(push, tree)
+        fleets = PushFleets(tree, push.stamp.group, push.stamp.wait)
+        stale = await stale_groups.find(client, push.top, fleets, push_plan.changes_of(push.wanted, tree, plan))
+        if not stale:
+            return plan
+        tree.stale |= stale
 
 
 def _plan(push: Push, tree: PushedTree) -> Plan:

@@ -4,6 +4,7 @@ from collections import defaultdict
 
 from zkstore.client.recipes.mirror_copy import Znode
 from zkstore.deploy.formats import listing
+from zkstore.deploy.formats.fleets import Fleet
 from zkstore.deploy.formats.listing import Listing
 from zkstore.model.text_paths import parent_of
 
@@ -20,6 +21,7 @@ class PushedTree:
         above: the readable ones above the top.
         unreadable: the paths of those that the user may not read.
         opened: the paths of those whose children were read.
+        stale: the fleets of subfolders that do not count; see `stale_groups`.
     """
 
     def __init__(self, top: str, *, has_listings: bool = True) -> None:
@@ -29,6 +31,7 @@ class PushedTree:
         self.above: dict[str, Znode] = {}
         self.unreadable: set[str] = set()
         self.opened: list[str] = []
+        self.stale: set[Fleet] = set()
         self.has_listings = has_listings
         self._children: defaultdict[str, list[str]] = defaultdict(list)
         self._listings: dict[str, Listing | None] = {}

@@ -69,11 +69,29 @@ class TrialListener(Protocol):
     def on_round(self, step: TrialStep, targets: list[Report]) -> None: ...
 
 
-def needs_trial(push: Push, prepared: Prepared) -> bool:
-    """Return whether a plan must go through `Trial`. Nobody runs a new path yet, unless a fleet has one above it."""
-    if push.top not in prepared.tree.znodes and push_sender.fleets_of(push, prepared).remembered is None:
+def needs_trial(push: Push, prepared: Prepared, *, is_run: bool) -> bool:
+    """Return whether a plan must go through `Trial`. A new path needs none, unless it `is_run` or has a fleet above."""
+    is_new = push.top not in prepared.tree.znodes and push_sender.fleets_of(push, prepared).remembered is None
+    if is_new and not is_run:
         return False
     return bool(push_sender.covered_fleets(push, prepared))
+
+
+async def may_be_run(client: Client, push: Push) -> bool:
+    """Return whether hosts in the group of `--report` may run the pushed path. They keep the files of a deleted one."""
+    if push.stamp.group is None:
+        return False
+    chroot = internals.chroot_of(client)
+    top = chroot.to_server(push.top).decode()
+    try:
+        await client.sync()
+        if await client.exists(push.top):
+            return True
+        async with report_reading.watch_group(client, chroot.to_user(push.stamp.group.encode())) as live:
+            is_run = any(each.runs and trial_plan.overlap(each.path, top) for each in live.targets.values())
+            return is_run or bool(live.now.unreadable_count())
+    except errors.NoAuthError:
+        return True
 
 
 async def has_hosts(client: Client, fleet: Fleet) -> bool:
