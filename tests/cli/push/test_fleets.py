@@ -129,6 +129,16 @@ def test_a_deleted_path_that_hosts_still_run_is_tried(fleet):
 
 
 @pytest.mark.heavy
+def test_a_deleted_path_excuses_no_host_that_was_well(fleet):
+    fleet.follow(1)
+    picky = Host(fleet, "picky", "/shop/app", then=NOT_BAD)
+    wait_until(lambda: sum(bool(each.runs) for each in fleet.reports()) == 2, lambda: picky.process.said)
+    fleet.admin.delete("/shop/app", recursive=True)
+    fleet.push({"site.conf": "bad"}, *REPORT).ends(1, "no file was written")
+    assert (fleet.admin.exists("/shop/app"), picky.ran[-1]) == (None, "v1")
+
+
+@pytest.mark.heavy
 def test_a_first_push_is_not_tried_on_hosts_that_wait_without_files(fleet):
     fleet.follow(1)
     new = Host(fleet, "new", "/shop/new")

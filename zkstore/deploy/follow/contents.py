@@ -17,6 +17,8 @@ type Files = dict[bytes, bytes | None]
 NAME_BYTES_MAX: Final = 255
 PATH_BYTES_MAX: Final = 1024  # Programs cannot open much longer paths, nor delete much deeper folders.
 
+IS_MISSING: Final = "is missing, or you may not read it"
+
 
 class FollowError(ClientError):
     """A follower cannot apply a state, or cannot start."""
@@ -76,7 +78,7 @@ def contents_of(znodes: Mapping[str, Znode], top: str, *, is_file: bool, offered
     if top in offered.deleted:
         raise FollowError(f"the push would delete {top}")
     if top not in znodes and not offered.written:
-        raise FollowError(f"{top} is missing, or you may not read it")
+        raise FollowError(f"{top} {IS_MISSING}")
     if is_file:
         data = offered.written.get(top) if offered.written else znodes[top].data or b""
         if data is None or listing.is_listing(data):

@@ -9,7 +9,7 @@ import anyio
 from zkstore.client import Client
 from zkstore.client.recipes.deploy_target import AbstainError, ClosedOfferError, DeployTarget, Offer, OwnTurn
 from zkstore.client.session_lease import SessionLease
-from zkstore.deploy.follow.contents import Offered
+from zkstore.deploy.follow.contents import IS_MISSING, Offered
 from zkstore.deploy.follow.reporter import WENT_BACK, Reporter
 from zkstore.deploy.follow.responder_states import TABLE, Action, Event, State
 from zkstore.deploy.follow.version_applier import Applier
@@ -135,7 +135,10 @@ class TrialResponder:
             return Event.NOT_PASSED
         await self._tracker.sync()
         self._applier.want_health_check()
-        trial.was_failing = _is_failure(await self._tracker.apply_path())
+        problem = await self._tracker.apply_path()
+        # The service runs on after PATH was deleted. Its own problem would come last.
+        only_lacks_path = self._applier.files is not None and problem.endswith(IS_MISSING)
+        trial.was_failing = _is_failure(problem) and not only_lacks_path
         return self._judge(trial, await self._tracker.check(_offered(offer)))
 
     async def _try_offer(self, trial: _JoinedTrial) -> Event:
