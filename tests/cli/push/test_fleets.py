@@ -130,12 +130,14 @@ def test_a_deleted_path_that_hosts_still_run_is_tried(fleet):
 
 @pytest.mark.heavy
 def test_a_deleted_path_excuses_no_host_that_was_well(fleet):
-    fleet.follow(1)
+    (other,) = fleet.follow(1)
     picky = Host(fleet, "picky", "/shop/app", then=NOT_BAD)
     wait_until(lambda: sum(bool(each.runs) for each in fleet.reports()) == 2, lambda: picky.process.said)
     fleet.admin.delete("/shop/app", recursive=True)
-    fleet.push({"site.conf": "bad"}, *REPORT).ends(1, "no file was written")
+    said = fleet.push({"site.conf": "bad"}, *REPORT).ends(1, "no file was written", "picky/live has gone back")
     assert (fleet.admin.exists("/shop/app"), picky.ran[-1]) == (None, "v1")
+    # The order of the waves is open. A host that has passed can go back only to what the path holds.
+    assert ("may still run the trial's files" in said) == (other.ran[-1] == "bad")
 
 
 @pytest.mark.heavy

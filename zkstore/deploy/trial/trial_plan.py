@@ -277,11 +277,14 @@ class Rounds:
     def stragglers(self, targets: Targets) -> list[str]:
         """Describe each follower that was asked to switch, and is not known to be well on PATH again."""
         found = []
+        passed = {each.id for each in self._switches.with_verdict(Verdict.PASSED)}  # These have no way back but PATH.
         for key, each in self._switches.asked.items():
             if key not in targets:
                 found.append(f"{each.name} has left, and may still run the trial's files")
             elif self._is_in_turn(targets[key]):
                 found.append(f"{each.name} has not gone back yet")
+            elif targets[key].problem and key in passed and targets[key].runs != each.runs:
+                found.append(f"{each.name} may still run the trial's files, and fails: {targets[key].problem}")
             elif targets[key].problem:
                 found.append(f"{each.name} has gone back, but fails: {targets[key].problem}")
         return found
