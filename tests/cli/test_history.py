@@ -211,7 +211,7 @@ def test_a_leaver_gets_his_entry_back_only_with_old_acls(shop: Shop, top: str, c
     shop.root.set(path, b"bad")
     shop.root.set_acl(path, TEAM)
     assert main(["undo", path, "--apply", *shop.dev]) == 0
-    assert "--old-acls would take that back too" in capsys.readouterr().err
+    assert "--old-acls would take that back, and any revoke too" in capsys.readouterr().err
     assert main(["undo", path, "--since", hex(since), "--apply", "--json", *shop.dev]) == 0
     assert json.loads(capsys.readouterr().out)["steps"] == [
         {"do": "set", "path": path, "difference": ["- bad", "+ good"]}

@@ -23,6 +23,9 @@ from zkstore.restoring.openings import Choice
 
 _EFFECTS: Final = ("new_access", "access", "live_ephemerals", "cautions")
 _EARLIER: Final = 'To undo an earlier change, name the znode itself, or add a time, such as --since "10m ago"'
+_OLD_ACLS: Final = (
+    "To bring back the old ACLs too, preview with --old-acls and without --apply, because they may admit a leaver"
+)
 
 
 def run(parser: Parser, options: argparse.Namespace) -> int:
@@ -40,13 +43,13 @@ def run(parser: Parser, options: argparse.Namespace) -> int:
     if preview["acls_reverted"] and options.acl_choice is not Choice.OLD:
         raise StorageError(
             "everybody may read a znode now whose old content was closed, so nothing was written",
-            advice="Add --old-acls to bring back the old ACLs too, or write the value with `zkstore put`",
+            advice=f"Write the value with `zkstore put`. {_OLD_ACLS}",
         )
     if preview["new_readers"] and options.acl_choice is None:
         raise StorageError(
             f"{escape_line(', '.join(preview['new_readers']))} could not read an old value, and could after this undo,"
             " so nothing was written",
-            advice="If it is no secret, add --keep-acls. Add --old-acls to bring back the old ACLs too",
+            advice=f"If it is no secret, add --keep-acls. {_OLD_ACLS}",
         )
 
     # From here on, the txns are named by their zxids. The last change may be another one by now.
@@ -147,7 +150,7 @@ def _sentences(preview: Reply) -> Iterator[str]:
     if preview["far_counters"]:
         yield f"{preview['far_counters']}. Add --advance-max {preview['advance_needed']}, or --allow-repeated-numbers"
     if kept := preview["acls_kept"]:
-        yield f"today's ACL stays on {counted(kept, 'znode')}; --old-acls would take that back too"
+        yield f"today's ACL stays on {counted(kept, 'znode')}; --old-acls would take that back, and any revoke too"
     if deleted := preview["counts"]["delete"]:
         yield f"this deletes {counted(deleted, 'znode')}, which only super can bring back"
     for omission in preview["omissions"]:
