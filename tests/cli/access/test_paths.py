@@ -279,7 +279,7 @@ def test_a_secret_stays_closed_when_its_parents_readers_are_replaced(team):
     team.access("dev", "/shop", "--grant", "role:apps:r", "--apply")
     team.access("dev", "/shop/db/key", "--revoke", "role:apps", "--apply")
 
-    assert "/shop/db/key was closed to role:apps" in team.access("dev", "/shop", "--revoke", "role:apps").out
+    assert "closed to role:apps before: /shop/db/key." in team.access("dev", "/shop", "--revoke", "role:apps").out
     assert team.acl("/shop/db/key") == TEAM
     team.access("dev", "/shop", "--revoke", "role:apps", "--apply")
     team.access("dev", "/shop", "--revoke", "world:anyone", "--apply")
@@ -287,11 +287,46 @@ def test_a_secret_stays_closed_when_its_parents_readers_are_replaced(team):
     assert team.acl("/shop/db/key") == f"{TEAM},world:anyone:"
 
 
-def test_a_creators_entry_makes_no_child_a_secret(team):
+@pytest.mark.parametrize(
+    "steps",
+    [
+        ["--revoke role:apps", "--grant role:pay:r"],
+        ["--revoke role:apps", "--revoke role:pay"],
+        ["--grant role:apps:w", "--revoke role:apps", "--revoke role:pay"],
+    ],
+)
+def test_a_secret_with_a_reader_of_its_own_stays_closed(team, steps):
+    for role in ("apps", "ci", "pay"):
+        team.access("super", f"role:{role}", "--grant", "role:shop", "--manager", "--apply")
+    team.access("dev", "/shop", "--grant", "role:apps:r", "--apply")
+    team.create("/shop/key", f"{TEAM},role:pay:r")
+    for step in steps:
+        team.access("dev", "/shop", *step.split(), "--apply")
+    assert team.json("dev", "/shop", "--grant", "role:ci:r", "--apply")["changed"] == ["/shop"]
+
+
+def test_a_secret_stays_closed_when_a_colleague_is_replaced(team):
     team.root.set_acl("/shop", parse_acl(f"{TEAM},{who('gone')}:cdrwa"))
-    team.create("/shop/a", TEAM)
+    team.create("/shop/key", TEAM)
     team.access("lead", "/shop", "--revoke", "digest:gone", "--apply")
-    assert team.acl("/shop") == team.acl("/shop/a") == TEAM
+    assert team.json("lead", "/shop", "--grant", f"{who('new')}:cdrwa", "--apply")["changed"] == ["/shop"]
+
+
+def test_a_grant_on_a_folder_of_secrets_still_reaches_its_children(team):
+    team.root.set_acl("/shop", parse_acl(f"{TEAM},{who('gone')}:r"))
+    for path in ("/shop/keys", "/shop/keys/a"):
+        team.create(path, TEAM)
+    team.access("lead", "/shop", "--revoke", "digest:gone", "--apply")
+    changed = team.json("lead", "/shop/keys", "--grant", f"{who('new')}:r", "--apply")["changed"]
+    assert changed == ["/shop/keys", "/shop/keys/a"]
+
+
+def test_a_revoke_marks_neither_a_leavers_own_folder_nor_what_others_manage(team):
+    team.root.set_acl("/shop", parse_acl(f"{TEAM},{who('gone')}:r"))
+    team.create("/shop/own", f"{TEAM},{who('gone')}:cdrwa")
+    team.create("/shop/report", f"{who('host')}:cdrwa,role:shop:r")
+    team.access("lead", "/shop", "--revoke", "digest:gone", "--apply")
+    assert (team.acl("/shop/own"), team.acl("/shop/report")) == (TEAM, "digest:host:cdrwa,role:shop:r")
 
 
 @pytest.mark.parametrize("admin", [who("op"), "role:ops"])

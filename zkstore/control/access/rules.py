@@ -204,22 +204,32 @@ class Revoke:
 
 
 def secrets_exposed_by(who: Identity, by_path: Mapping[str, tuple[Acl, ...]]) -> list[str]:
-    """Return the znodes that WHO may not read although it may read their parent, and that differ in nothing else.
+    """Return the znodes that are closed to WHO although their parent admits it, each after the znodes below it.
 
-    After a revoke of WHO, a grant would take them for ordinary children. A login with all rights does not count,
-    because it may only have created the parent.
+    After a revoke of WHO, this or a later change may give them their parent's ACL, and a grant would then take them for
+    ordinary children. The znodes below a secret that have its ACL are returned too, so that they stay like it.
     """
+    rights = cache(rights_in)
 
     @cache
     def is_exposed(acl: tuple[Acl, ...], of_parent: tuple[Acl, ...]) -> bool:
-        perms = perms_of(who, of_parent)
-        if not perms & READ or perms_of(who, acl) & READ or (perms == ALL and who.scheme in USER_SCHEMES):
+        perms = perms_of(who, acl)
+        if perms & READ or not perms_of(who, of_parent) & ~perms:
             return False
-        remaining = rights_in(without(acl, who))
-        return ANYBODY not in remaining and remaining == rights_in(without(of_parent, who))
+        own, parents = rights(without(acl, who)), rights(without(of_parent, who))
+        if ANYBODY in own or ANYBODY in parents:  # It is open, or differs by an entry that this revoke leaves.
+            return False
+        # A znode that others manage, such as another team's or a host's report, is no secret of this subtree.
+        return own == parents or any(granted & parents.get(identity, 0) & ADMIN for identity, granted in own.items())
 
-    children = (path for path in by_path if path != "/" and parent_of(path) in by_path)
-    return sorted(path for path in children if is_exposed(by_path[path], by_path[parent_of(path)]))
+    secrets = set[str]()
+    for path in sorted(by_path):
+        if path == "/" or (parent := parent_of(path)) not in by_path:
+            continue
+        acl, of_parent = by_path[path], by_path[parent]
+        if is_exposed(acl, of_parent) or (parent in secrets and rights(acl) == rights(of_parent)):
+            secrets.add(path)
+    return sorted(secrets, reverse=True)
 
 
 def perms_of(who: Identity, acl: tuple[Acl, ...]) -> int:

@@ -148,10 +148,11 @@ async def revoke(stored: StoredAcls, top: str, who: Identity, *, is_applied: boo
     problems |= dict.fromkeys(found.unlisted, f"{_MAY_NOT_LIST}, so they were not checked; ask super")
 
     outcome = Outcome(sorted(changed), problems=_problems(problems), znodes=found, roles=_roles_of(stored, found))
-    outcome.notes += [
-        f"{path} was closed to {identity_text(who)}. The empty entry world:anyone makes later grants skip it"
-        for path in secrets
-    ]
+    if secrets:
+        outcome.notes.append(
+            f"closed to {identity_text(who)} before: {_first_of(secrets)}. There, the empty entry world:anyone makes"
+            " later grants from above stop"
+        )
     _judge_what_remains(outcome, who)
     if internals.chroot_of(stored.client).to_server(top) != b"/":
         await _judge_admins(stored, outcome, who)
@@ -210,9 +211,13 @@ def _judge_what_remains(outcome: Outcome, who: Identity) -> None:
     ]
 
     open_acls = {acl for acl in remaining if rules.rights_in(acl).get(ANYBODY)}
-    if paths := sorted(path for path, acl in outcome.znodes.acls.items() if acl in open_acls):
-        more = f" and {len(paths) - 1:,} more" if len(paths) > 1 else ""
-        outcome.notes.append(f"world:anyone still admits everybody, and so {name}, to {paths[0]}{more}")
+    if paths := [path for path, acl in outcome.znodes.acls.items() if acl in open_acls]:
+        outcome.notes.append(f"world:anyone still admits everybody, and so {name}, to {_first_of(paths)}")
+
+
+def _first_of(paths: list[str]) -> str:
+    more = f" and {len(paths) - 1:,} more" if len(paths) > 1 else ""
+    return min(paths) + more
 
 
 def missing_role(name: str) -> ClientError:
