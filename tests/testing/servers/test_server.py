@@ -236,3 +236,18 @@ def test_the_fixtures_are_there_for_everybody(pytester: pytest.Pytester, monkeyp
     monkeypatch.setenv("PYTHONPATH", str(Path(__file__).parents[3]))
     result = pytester.runpytest_subprocess(*([] if is_installed else ["-p", "zkstore.testing.pytest_plugin"]))
     result.assert_outcomes(passed=2)
+
+
+def test_a_server_that_starts_late_has_its_vote_once_the_ensemble_has_started():
+    ensemble = Ensemble()
+    try:
+        for number in (1, 2):
+            ensemble[number].start(is_waiting=False)
+        ensemble.wait_until_serving()
+        leader, (follower,) = ensemble.leader(), ensemble.followers()
+        with follower.disk_slow(500):  # The late server gets its vote only after the next commit.
+            ensemble.start()
+            leader.crash()
+        assert ensemble.leader() is not leader
+    finally:
+        ensemble.close()
