@@ -238,6 +238,7 @@ def test_the_fixtures_are_there_for_everybody(pytester: pytest.Pytester, monkeyp
     result.assert_outcomes(passed=2)
 
 
+@pytest.mark.heavy
 def test_a_server_that_starts_late_has_its_vote_once_the_ensemble_has_started():
     ensemble = Ensemble()
     try:

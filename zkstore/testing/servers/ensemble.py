@@ -17,14 +17,9 @@ from zkstore.testing.servers.server import (
     ServerFailedError,
     refuse_unknown,
     restore_into,
+    serves_with_vote,
     wait_for,
 )
-
-
-def _serves_with_vote(service: Service) -> bool:
-    """A new follower serves a moment before it may vote. If the leader crashed in between, none could be elected."""
-    awaits_vote = service.peers.mode == "follower" and not service.member.peer.state.is_enrolled
-    return service.replica.role.is_serving and not awaits_vote
 
 
 class Ensemble:
@@ -131,7 +126,7 @@ class Ensemble:
         def all_serve() -> bool:
             """Return whether at least one server is running, and all running ones serve."""
             running = [server for server in self.servers.values() if server.is_running]
-            return bool(running) and all(server._holds(_serves_with_vote) for server in running)
+            return bool(running) and all(server._holds(serves_with_vote) for server in running)
 
         wait_for(all_serve, timeout_s, "not all servers serve")
 

@@ -62,6 +62,12 @@ def refuse_unknown(settings: Mapping[str, object]) -> None:
         raise TypeError(f"a server has no setting {', '.join(unknown)}; `zkstore serve --help-all` lists what it has")
 
 
+def serves_with_vote(service: Service) -> bool:
+    """A new follower serves a moment before it may vote. If the leader crashed in between, none could be elected."""
+    awaits_vote = service.peers.mode == "follower" and not service.member.peer.state.is_enrolled
+    return service.replica.role.is_serving and not awaits_vote
+
+
 def wait_for[T](poll: Callable[[], T | None], timeout_s: float, message: str) -> T:
     """Return the first true result of `poll`. Raises ServerFailedError."""
     deadline_s = clock_s() + timeout_s
@@ -443,7 +449,7 @@ class _ServerThread:
         """Wait until clients are served, even if the server has served before and has since lost its leader."""
         deadline_s = clock_s() + timeout_s
         self._wait(self._serves, timeout_s, "serve clients")
-        while not self.run(lambda service: service.replica.role.is_serving):
+        while not self.run(serves_with_vote):
             if clock_s() > deadline_s:
                 raise self._timeout_error("serve clients")
             time.sleep(_POLL_S)
