@@ -497,10 +497,19 @@ quick_clock_ns: Final = time.perf_counter_ns if _CLOCK is None else partial(time
 def started_s() -> float:
     """Return the process's start as Unix time. It is cached, because each computation differs slightly."""
     try:
-        ticks = int((OWN_PROCESS / "stat").read_text().rpartition(")")[2].split()[_START_TIME_FIELD])
+        ticks = int(_start_ticks(OWN_PROCESS))
     except OSError:
         return _IMPORTED_S
     return time.time() - clock_s() + ticks / os.sysconf("SC_CLK_TCK")
+
+
+def boot_identity() -> tuple[bytes, bytes]:
+    """Return what changes with each start of the machine or the container. Raises OSError where that is unknown."""
+    return (PROCESSES / "sys/kernel/random/boot_id").read_bytes(), _start_ticks(PROCESSES / "1")
+
+
+def _start_ticks(process: Path) -> bytes:
+    return (process / "stat").read_bytes().rpartition(b")")[2].split()[_START_TIME_FIELD]
 
 
 def peak_resident_bytes() -> int:

@@ -11,11 +11,11 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from zkstore.common import system
 from zkstore.deploy.formats.json_values import fields_of
 lazy from zkstore.deploy.formats.pushed_versions import PushedVersion
 
 _VERSION: Final = 1
-_START_TIME_FIELD: Final = 19  # in /proc/PID/stat, after the program's name
 
 
 class Ran(NamedTuple):
@@ -58,6 +58,4 @@ def run_digest(command: Sequence[str]) -> str:
 
     A reboot and a new container both lose what the command has done, which the health check need not notice.
     """
-    boot = Path("/proc/sys/kernel/random/boot_id").read_bytes()
-    first_process_start = Path("/proc/1/stat").read_bytes().rpartition(b")")[2].split()[_START_TIME_FIELD]
-    return hashlib.sha256(ascii((boot, first_process_start, str(Path.cwd()), *command)).encode()).hexdigest()
+    return hashlib.sha256(ascii((*system.boot_identity(), str(Path.cwd()), *command)).encode()).hexdigest()
