@@ -132,9 +132,10 @@ def test_a_push_arrives_that_was_made_while_the_followers_session_had_expired(ho
     host.start()
     host.follower.send(signal.SIGSTOP)
     with connect_blocking(host.servers) as client:
-        wait_until(lambda: not client.retry(client.children, "/hosts"))
+        wait_until(lambda: set(client.retry(client.children, "/hosts")) <= {"trials"})
     host.write("two")
-    assert host.push().returncode == 0
+    assert "0 of 1 hosts" in host.push("--timeout", "1s").stderr
+    assert host.push("--at-once").returncode == 0
     host.assert_keeps("one")
     host.follower.send(signal.SIGCONT)
     host.wait_for("two")
