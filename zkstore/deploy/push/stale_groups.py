@@ -15,7 +15,7 @@ from zkstore.model.text_paths import is_within
 
 
 async def find(client: Client, top: str, fleets: PushFleets, changed: Iterable[str]) -> set[Fleet]:
-    """Return the stale fleets among those of the changed paths. The others keep their group, whoever is away."""
+    """Return the stale fleets among those of the changed paths. The others keep their group, even without hosts."""
     own = fleets.at(top)
     if own is None:
         return set()
