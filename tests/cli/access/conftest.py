@@ -9,6 +9,7 @@ import pytest
 from zkstore.cli.main import main
 from zkstore.cli.shell.syntax import parse_acl
 from zkstore.client import connect_blocking
+from zkstore.client.operations import Operations
 from zkstore.model.acl import digest_id, perm_letters
 from zkstore.model.identity_names import identity_text
 from zkstore.testing.servers import Server
@@ -85,3 +86,18 @@ def no_team(tmp_path, capsys, monkeypatch, settings):
 def team(no_team):
     no_team.set_up()
     return no_team
+
+
+@pytest.fixture
+def before_write(monkeypatch):
+    """Run an action once, just before the command first sets the ACL of a path."""
+    actions = {}
+    set_acl = Operations.set_acl
+
+    async def patched(self, path, acl, *, version=-1):
+        if version != -1:
+            actions.pop(path, lambda: None)()
+        return await set_acl(self, path, acl, version=version)
+
+    monkeypatch.setattr(Operations, "set_acl", patched)
+    return actions

@@ -6,7 +6,7 @@ from typing import Final, NamedTuple
 
 from zkstore.cli.common import screen, terminal
 from zkstore.cli.common.terminal import counted
-from zkstore.control.access import passwords
+from zkstore.control.access import marks, passwords
 from zkstore.control.access.names import DIGEST
 from zkstore.control.access.outcome import Outcome
 from zkstore.control.access.rules import Role, RoleState, rights_in
@@ -145,7 +145,7 @@ def _summary(result: Result, change: Change) -> str:
 def _overview(outcome: Outcome) -> Iterator[str]:
     for rights, paths in _paths_by_rights(outcome).items():
         yield from _first(_folded(paths))
-        rows = [(perm_letters(perms) or "-", _marked(identity)) for identity, perms in rights.items()]
+        rows = [_entry_row(identity, perms) for identity, perms in rights.items()]
         yield from _indented(rows or [("cdrwa", "super")])
     for name, role in outcome.roles.items():
         if role.state is RoleState.READABLE:
@@ -155,6 +155,12 @@ def _overview(outcome: Outcome) -> Iterator[str]:
             yield f"role:{name}: {_ROLE_STATES[role.state]}"
     yield from (f"{path}: you may not read its ACL" for path in _first(sorted(outcome.znodes.unreadable)))
     yield from (f"{path}: you may not list its children" for path in _first(sorted(outcome.znodes.unlisted)))
+
+
+def _entry_row(identity: Identity, perms: int) -> tuple[str, str]:
+    if marks.is_mark(identity, perms):
+        return "-", f"{_described(identity)} (a mark, which keeps grants from above out)"
+    return perm_letters(perms) or "-", _described(identity)
 
 
 def _folded(paths: Sequence[str]) -> list[str]:
@@ -168,15 +174,15 @@ def _folded(paths: Sequence[str]) -> list[str]:
 
 def _role_rows(role: Role) -> list[tuple[str, str]]:
     members, managers = _members_and_managers(role)
-    rows = [("member, manager" if each in managers else "member", _marked(each)) for each in members]
-    return rows + [("manager", _marked(each)) for each in managers if each not in members]
+    rows = [("member, manager" if each in managers else "member", _described(each)) for each in members]
+    return rows + [("manager", _described(each)) for each in managers if each not in members]
 
 
 def _indented(rows: Sequence[Sequence[str]]) -> list[str]:
     return [f"  {line}" for line in screen.table(rows)]
 
 
-def _marked(identity: Identity) -> str:
+def _described(identity: Identity) -> str:
     text = escape_line(identity_text(identity))
     return f"{text} (a password)" if identity.scheme == DIGEST else text
 

@@ -3,7 +3,7 @@
 Invariants:
 
 - An ACL whose digests the server has hidden is never written back. That would lock out all its passwords.
-- A revoke never lets a later grant reach a znode that was closed on purpose; see `secrets_exposed_by`.
+- A grant never reaches a znode that gives somebody less than its parent does, or once did; see `marks`.
 - A `super:` entry is written only where no other remains. It grants nothing, and only super may write it.
 """
 
@@ -11,7 +11,7 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 from enum import StrEnum
-from functools import cache, cached_property
+from functools import cached_property
 from typing import Final, NamedTuple
 
 from zkstore import limits
@@ -25,8 +25,6 @@ from zkstore.model.text_paths import parent_of
 
 ONLY_SUPER: Final = (Acl(ALL, *SUPER),)
 ANYBODY: Final = Identity("world", "anyone")
-SECRETS_ENTRY: Final = Acl(0, *ANYBODY)
-"""It grants nothing. It only keeps a secret's ACL different from its parent's, so no revoke removes it."""
 
 MAY_NOT_CHANGE: Final = "you may not change its ACL"
 LAST_ADMIN: Final = "nobody but super could change its ACL afterwards, so only super may do this"
@@ -84,11 +82,7 @@ def rights_in(acl: tuple[Acl, ...]) -> frozendict[Identity, int]:
 
 def is_named_in(acl: tuple[Acl, ...], who: Identity) -> bool:
     """Return whether an ACL has an entry for WHO."""
-    return any(_is_entry_of(who, entry) for entry in acl or OPEN_ACL)
-
-
-def _is_entry_of(who: Identity, entry: Acl) -> bool:
-    return entry != SECRETS_ENTRY and is_named_by(entry, who)
+    return any(is_named_by(entry, who) for entry in acl or OPEN_ACL)
 
 
 def with_entry(acl: tuple[Acl, ...], entry: Acl) -> tuple[Acl, ...]:
@@ -99,7 +93,7 @@ def with_entry(acl: tuple[Acl, ...], entry: Acl) -> tuple[Acl, ...]:
 
 def without(acl: tuple[Acl, ...], who: Identity) -> tuple[Acl, ...]:
     """Return an ACL without WHO's entries."""
-    others = (entry for entry in acl if entry.scheme != SUPER.scheme and not _is_entry_of(who, entry))
+    others = (entry for entry in acl if entry.scheme != SUPER.scheme and not is_named_by(entry, who))
     return tuple(others) or ONLY_SUPER
 
 
@@ -161,14 +155,14 @@ class Grant:
 
     Attributes:
         top_acls: the ACLs that the top znode has had during this grant, before it got the entry.
-        planned: the znodes that were like the top one at the start.
+        planned: the top znode, and those that `step` has found to need the entry. It must see parents first.
         done: the znodes that have got the entry. They do not get it twice, since somebody may have revoked it.
     """
 
     entry: Acl
     caller: Collection[Identity]
     top_acls: tuple[tuple[Acl, ...], ...]
-    planned: Collection[str] = ()
+    planned: set[str]
     done: Collection[str] = ()
 
     @cached_property
@@ -183,10 +177,18 @@ class Grant:
         is_as_open = any(_covers(rights, each) for each in self._alike)
         if path in self.done:
             return Step() if is_as_open and rights == rights_in(new) else Step(skipped=_CHANGED_SINCE)
-        if path in self.planned and not is_as_open:
-            return Step(skipped=_OTHER_ACL, problem=CHANGED_MEANWHILE)
-        if path not in self.planned and rights not in self._alike:
+        if path in self.planned:
+            if not is_as_open:
+                return Step(skipped=_OTHER_ACL, problem=CHANGED_MEANWHILE)
+            return step_to(new, acl, self.caller, roles)
+
+        if rights not in self._alike:
             return Step(skipped=_OTHER_ACL)
+        if rights == rights_in(new):
+            return Step()
+        if parent_of(path) not in self.planned:  # Its parent had the entry before, so it was left out on purpose.
+            return Step(skipped=_OTHER_ACL)
+        self.planned.add(path)
         return step_to(new, acl, self.caller, roles)
 
 
@@ -201,35 +203,6 @@ class Revoke:
         if not is_named_in(acl, self.who):
             return Step()
         return step_to(without(acl, self.who), acl, self.caller, roles)
-
-
-def secrets_exposed_by(who: Identity, by_path: Mapping[str, tuple[Acl, ...]]) -> list[str]:
-    """Return the znodes that are closed to WHO although their parent admits it, each after the znodes below it.
-
-    After a revoke of WHO, this or a later change may give them their parent's ACL, and a grant would then take them for
-    ordinary children. The znodes below a secret that have its ACL are returned too, so that they stay like it.
-    """
-    rights = cache(rights_in)
-
-    @cache
-    def is_exposed(acl: tuple[Acl, ...], of_parent: tuple[Acl, ...]) -> bool:
-        perms = perms_of(who, acl)
-        if perms & READ or not perms_of(who, of_parent) & ~perms:
-            return False
-        own, parents = rights(without(acl, who)), rights(without(of_parent, who))
-        if ANYBODY in own or ANYBODY in parents:  # It is open, or differs by an entry that this revoke leaves.
-            return False
-        # A znode that others manage, such as another team's or a host's report, is no secret of this subtree.
-        return own == parents or any(granted & parents.get(identity, 0) & ADMIN for identity, granted in own.items())
-
-    secrets = set[str]()
-    for path in sorted(by_path):
-        if path == "/" or (parent := parent_of(path)) not in by_path:
-            continue
-        acl, of_parent = by_path[path], by_path[parent]
-        if is_exposed(acl, of_parent) or (parent in secrets and rights(acl) == rights(of_parent)):
-            secrets.add(path)
-    return sorted(secrets, reverse=True)
 
 
 def perms_of(who: Identity, acl: tuple[Acl, ...]) -> int:

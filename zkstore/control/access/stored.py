@@ -3,6 +3,7 @@
 After a conflict or a lost reply, the ACL is read and judged anew. So no change of another manager is lost.
 """
 
+from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass, field
 from typing import Final
@@ -39,12 +40,14 @@ class Findings:
 
     Attributes:
         acls: each znode's ACL after its step.
+        czxids: the txn that has created each of them.
         skipped, problems: the reasons of the steps, by path.
         unreadable: the znodes whose ACL the caller may not read. Nothing below them was visited.
         unlisted: the znodes whose children the caller may not list.
     """
 
     acls: dict[str, tuple[Acl, ...]] = field(default_factory=dict)
+    czxids: dict[str, int] = field(default_factory=dict)
     changed: set[str] = field(default_factory=set)
     skipped: dict[str, str] = field(default_factory=dict)
     problems: dict[str, str] = field(default_factory=dict)
@@ -155,7 +158,7 @@ class StoredAcls:
         await self.read_roles(roles)
         walk = _Walk(self, tree or self.client, top, decide, is_written)
         async for _ in pipelining.subtrees([top], walk.visit, is_wanted):
-            self._progress(f"{len(walk.found.acls):,} ACLs read; {self._writes:,} set so far")
+            self._show_progress(walk.found)
         return walk.found
 
     async def change(self, path: str, decide: Decide, *, tree: Operations, is_written: bool) -> Findings:
@@ -163,6 +166,23 @@ class StoredAcls:
         walk = _Walk(self, tree, path, decide, lambda _: is_written, lists_children=False)
         await walk.visit(path)
         return walk.found
+
+    async def change_from_below(self, top: str, paths: Iterable[str], decide: Decide, *, is_written: bool) -> Findings:
+        """Like `walk`, for these znodes below `top`, and children first.
+
+        So a znode that has been changed has nothing left to do below it, even if this is interrupted.
+        """
+        levels = defaultdict[int, list[str]](list)
+        for path in sorted(paths):
+            levels[path.count("/")].append(path)
+        walk = _Walk(self, self.client, top, decide, lambda _: is_written, lists_children=False)
+        for depth in sorted(levels, reverse=True):
+            async for _ in pipelining.pipelined(levels[depth], walk.visit):
+                self._show_progress(walk.found)
+        return walk.found
+
+    def _show_progress(self, found: Findings) -> None:
+        self._progress(f"{len(found.acls):,} ACLs read; {self._writes:,} set so far")
 
 
 @dataclass
@@ -214,6 +234,7 @@ class _Walk:
 
         after = step.acl or acl
         self.found.acls[path] = self._shared.setdefault(after, after)
+        self.found.czxids[path] = stat.czxid
         if step.skipped:
             self.found.skipped[path] = step.skipped
         if step.problem == rules.MAY_NOT_CHANGE and stat.ephemeral_owner:

@@ -1,16 +1,15 @@
 """Shows, grants and revokes access at and below a path. A repeat finishes a change that was interrupted."""
 
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import Final
 
 from zkstore.client import internals
-from zkstore.control.access import names, rules
+from zkstore.control.access import marks, names, rules
 from zkstore.control.access.outcome import Outcome
 from zkstore.control.access.rules import ANYBODY, Grant, Revoke, RoleState
 from zkstore.control.access.stored import Findings, StoredAcls
-from zkstore.errors import ClientError, NoAuthError, NoNodeError
+from zkstore.errors import ClientError, NoAuthError
 from zkstore.model import acl as acls
 from zkstore.model import roles as role_acls
 from zkstore.model.acl import ROLE, Acl, Identity
@@ -54,7 +53,7 @@ async def grant(stored: StoredAcls, top: str, entry: Acl, *, is_applied: bool) -
     who = rules.with_hash(Identity(entry.scheme, entry.id), acl, top)
     if who.scheme == ROLE and (await stored.role(who.id)).state is RoleState.MISSING:
         raise missing_role(who.id)
-    wanted = Grant(Acl(entry.perms, *who), stored.caller, (acl,))
+    wanted = Grant(Acl(entry.perms, *who), stored.caller, (acl,), planned={top})
     is_wanted = _may_get_grant(stored, top)
     _refuse_lockout(stored, top, acl, wanted.entry)
 
@@ -63,14 +62,24 @@ async def grant(stored: StoredAcls, top: str, entry: Acl, *, is_applied: bool) -
         raise ClientError(f"{top}: {rules.CHANGED_MEANWHILE}")
     if problems := _problems(plan.problems | dict.fromkeys(plan.unlisted, _MAY_NOT_LIST)):
         raise ClientError(problems[0])
+
+    had = rules.perms_of(who, acl)
+    lost = had & ~entry.perms
+    marked = Findings()
+    if lost:
+        before = await stored.walk(top, is_wanted=is_wanted)
+        needed = marks.needed(who, dict.fromkeys(plan.changed, lost), before.acls, before.czxids)
+        marked = await _mark_protected(stored, top, needed, is_applied=is_applied)
+        if marked.problems:
+            return Outcome(problems=_problems(marked.problems))
+
     outcome = Outcome(sorted(plan.changed), plan.skipped | dict.fromkeys(plan.unreadable, _MAY_NOT_READ))
     if is_applied and plan.changed:
-        wanted = replace(wanted, planned=plan.acls.keys() - plan.skipped.keys())
         outcome = await _apply_grant(stored, top, wanted, is_wanted)
 
     is_root = internals.chroot_of(stored.client).to_server(top) == b"/"
-    had = rules.perms_of(who, acl)
-    if lost := had & ~entry.perms:
+    _note_marks(outcome, who, marked)
+    if lost:
         outcome.notes.append(
             f"{identity_text(who)} had {acls.perm_letters(had)} on {top}, and loses {acls.perm_letters(lost)}"
         )
@@ -93,13 +102,13 @@ def _refuse_lockout(stored: StoredAcls, top: str, acl: tuple[Acl, ...], entry: A
 
 
 async def _apply_grant(stored: StoredAcls, top: str, wanted: Grant, is_wanted: Callable[[str], bool]) -> Outcome:
-    """Write `top` last. Until then, its ACL tells a repeat which znodes are still to do."""
+    """Write each znode after its children. Until then, its ACL tells a repeat which znodes are still to do."""
     roles = role_acls.named_in([wanted.entry])
-    below = await stored.walk(top, wanted.step, is_written=lambda path: path != top, is_wanted=is_wanted, roles=roles)
-    closed = (below.unreadable | below.unlisted).intersection(wanted.planned)
-    if problems := below.problems | dict.fromkeys(closed, rules.CHANGED_MEANWHILE):
+    await stored.read_roles(roles)
+    below = await stored.change_from_below(top, wanted.planned - {top}, wanted.step, is_written=True)
+    if problems := below.problems | dict.fromkeys(below.unreadable, rules.CHANGED_MEANWHILE):
         unfinished = f"{top} keeps its ACL, so that a repeat can finish the grant"
-        return Outcome(sorted(below.changed - {top}), problems=[*_problems(problems), unfinished])
+        return Outcome(sorted(below.changed), problems=[*_problems(problems), unfinished])
 
     top_acls = list(wanted.top_acls)
 
@@ -108,12 +117,12 @@ async def _apply_grant(stored: StoredAcls, top: str, wanted: Grant, is_wanted: C
         return wanted.step(path, acl, known)
 
     at_top = await stored.change(top, note_acl, tree=stored.client, is_written=True)
-    changed = (below.changed - {top}) | at_top.changed
+    changed = below.changed | at_top.changed
     if problems := at_top.problems | dict.fromkeys(at_top.unreadable, _MAY_NOT_READ):
         return Outcome(sorted(changed), problems=_problems(problems))
 
     # A child that was created meanwhile may have inherited the old ACL.
-    again = replace(wanted, top_acls=tuple(top_acls), done=below.acls.keys() - below.skipped.keys())
+    again = replace(wanted, top_acls=tuple(top_acls), done={top, *below.acls})
     last = await stored.walk(top, again.step, is_written=lambda _: True, is_wanted=is_wanted, roles=roles)
     changed |= last.changed
     skipped = last.skipped | dict.fromkeys(last.unreadable - changed, _MAY_NOT_READ)
@@ -131,11 +140,15 @@ async def revoke(stored: StoredAcls, top: str, who: Identity, *, is_applied: boo
     if wanted.step(top, acl, stored.roles).problem == rules.LAST_ADMIN:
         raise ClientError(f"{top}: {rules.LAST_ADMIN}")
 
-    # This comes first, because afterwards nothing shows that those znodes were closed.
-    secrets, problems = await _keep_secrets_apart(stored, top, who, is_applied=is_applied)
+    before = await stored.walk(top, is_wanted=_is_for_users(stored))
+    letters = {acl: rules.perms_of(who, acl) for acl in set(before.acls.values())}
+    losses = {path: letters[acl] for path, acl in before.acls.items()}
+    needed = marks.needed(who, losses, before.acls, before.czxids)
+    marked = await _mark_protected(stored, top, needed, is_applied=is_applied)
 
     # A walk that has changed something may have missed a new child. Only one without a change proves the result.
     changed = set[str]()
+    problems = dict(marked.problems)
     for _ in range(_ROUNDS_MAX):
         found = await stored.walk(top, wanted.step, is_written=lambda _: is_applied, is_wanted=_is_for_users(stored))
         changed |= found.changed
@@ -148,11 +161,7 @@ async def revoke(stored: StoredAcls, top: str, who: Identity, *, is_applied: boo
     problems |= dict.fromkeys(found.unlisted, f"{_MAY_NOT_LIST}, so they were not checked; ask super")
 
     outcome = Outcome(sorted(changed), problems=_problems(problems), znodes=found, roles=_roles_of(stored, found))
-    if secrets:
-        outcome.notes.append(
-            f"closed to {identity_text(who)} before: {_first_of(secrets)}. There, the empty entry world:anyone makes"
-            " later grants from above stop"
-        )
+    _note_marks(outcome, who, marked)
     _judge_what_remains(outcome, who)
     if internals.chroot_of(stored.client).to_server(top) != b"/":
         await _judge_admins(stored, outcome, who)
@@ -163,25 +172,21 @@ async def revoke(stored: StoredAcls, top: str, who: Identity, *, is_applied: boo
     return outcome
 
 
-async def _keep_secrets_apart(
-    stored: StoredAcls, top: str, who: Identity, *, is_applied: bool
-) -> tuple[list[str], dict[str, str]]:
-    """Give `SECRETS_ENTRY` to the znodes that need it. Return them, and the problems by path."""
+async def _mark_protected(stored: StoredAcls, top: str, wanted: Mapping[str, Acl], *, is_applied: bool) -> Findings:
+    """Give each of these znodes its mark. This must come first, since afterwards nothing shows which need one."""
 
-    def add_entry(path: str, acl: tuple[Acl, ...], roles: rules.Roles) -> rules.Step:
-        if rules.perms_of(ANYBODY, rules.without(acl, who)):  # Somebody has opened it meanwhile.
-            return rules.Step()
-        return rules.step_to(rules.with_entry(acl, rules.SECRETS_ENTRY), acl, stored.caller, roles)
+    def add_mark(path: str, acl: tuple[Acl, ...], roles: rules.Roles) -> rules.Step:
+        return rules.step_to(rules.with_entry(acl, wanted[path]), acl, stored.caller, roles)
 
-    before = await stored.walk(top, is_wanted=_is_for_users(stored))
-    secrets: list[str] = []
-    problems: dict[str, str] = {}
-    for path in rules.secrets_exposed_by(who, before.acls):
-        with suppress(NoNodeError):
-            found = await stored.change(path, add_entry, tree=stored.client, is_written=is_applied)
-            secrets += found.changed
-            problems |= found.problems
-    return secrets, problems
+    return await stored.change_from_below(top, wanted, add_mark, is_written=is_applied)
+
+
+def _note_marks(outcome: Outcome, who: Identity, marked: Findings) -> None:
+    if marked.changed:
+        outcome.notes.append(
+            f"{identity_text(who)} had fewer rights on {_first_of(sorted(marked.changed))} than on the znode above."
+            " A mark in the ACL keeps later grants from above out"
+        )
 
 
 async def _judge_admins(stored: StoredAcls, outcome: Outcome, who: Identity) -> None:

@@ -405,8 +405,12 @@ function children(body, place) {
 /** @param {HTMLElement} body @param {Znode} znode @param {Place} place */
 function access(body, znode, place) {
   const all = RIGHTS;
-  const said = (/** @type {import("./writes.js").Entry} */ entry) =>
-    entry.scheme === "world" ? "Everybody" : entry.scheme === "ip" ? `Clients from ${entry.id}` : `${entry.id.split(":")[0] || entry.scheme} (${entry.scheme})`;
+  const said = (/** @type {import("./writes.js").Entry} */ entry) => {
+    if (entry.scheme === "world") return "Everybody";
+    if (entry.scheme !== "ip") return `${entry.id.split(":")[0] || entry.scheme} (${entry.scheme})`;
+    if (entry.id.startsWith("0.") && !entry.may.length) return `A mark of zkstore access (${entry.id})`;
+    return `Clients from ${entry.id}`;
+  };
   const explained = { read: "read its data and list its children", write: "change its data", create: "create children", delete: "delete children", admin: "change its ACL" };
   fill(
     body,
