@@ -95,7 +95,7 @@ ROUTES: Final = {
         "GET /",
         *named("GET", "/api/", "about overview server sessions live hosts limits roles"),
         *named("POST", "/api/", "login logout show poll difference line-ends count end_session lift limit refuse"),
-        *named("POST", "/api/", "create set delete acl copy import"),
+        *named("POST", "/api/", "create set delete acl copy import recipes"),
         *named("POST", "/api/preview/", "create delete acl copy import"),
         *(f"{method} /api/v1/storage*" for method in ("GET", "POST", "PUT", "DELETE")),
         *named("GET", "/commands/", "* configuration conf config connection_stat_reset crst connections cons dirs"),

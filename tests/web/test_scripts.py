@@ -656,20 +656,3 @@ def dress(page: Page, *, width: int) -> None:
     page.set_viewport_size({"width": width, "height": 740})
     for name in ("critical", "layout", "components"):
         page.add_style_tag(path=Path(zkstore.web.__file__).with_name("static") / f"{name}.css")
-
-
-@pytest.mark.parametrize(
-    ("silent", "took_ms", "pause_ms"), [([], 500, 2500), (["2"], 500, 500), ([], 3000, 15_000), (["2"], 3000, 12_500)]
-)
-def test_a_view_backs_off_from_the_servers_work_but_not_from_its_wait_for_a_silent_member(
-    page: Page, silent: list[str], took_ms: int, pause_ms: int
-) -> None:
-    script = f"""async ([silent, tookMs]) => {{{assets.script("refresh")}
-      let nowMs = 0;
-      performance.now = () => nowMs;
-      const ask = async () => ((nowMs += tookMs), {{ silent }});
-      const refresher = new $refresh.Refresher(document.body, ask, () => {{}}, {{ pauseMs: 0, waitMs: 500 }});
-      await refresher.learn();
-      return refresher.nextMs - nowMs;
-    }}"""
-    assert page.evaluate(script, [silent, took_ms]) == pause_ms

@@ -20,7 +20,7 @@ from zkstore.model.paths import ROOT, join, parent_of
 from zkstore.model.stat import Stat
 from zkstore.offline.inspection.origins import OriginNotes
 from zkstore.storage.lmdb_file.page_file import Rows
-from zkstore.web import values
+from zkstore.web import parameters, values
 from zkstore.web.reading import UserView
 
 ROWS_MAX: Final = 1000
@@ -111,6 +111,7 @@ def below(
     that is too large to be read whole.
     """
     tree = reader.trees.at(moment)
+    zxid = zxids.text(tree.zxid)  # The live tree moves on during the search, which may miss those txns.
     reader.record(tree, top)
     uses: dict[str, dict[str, Any]] = {}
     tried: set[bytes] = set()
@@ -133,7 +134,7 @@ def below(
 
     def result(*, is_cut: bool) -> dict[str, Any]:
         """`is_cut` says whether a limit has ended the search early."""
-        return {"zxid": zxids.text(tree.zxid), "uses": [uses[path] for path in sorted(uses)], "is_cut": is_cut}
+        return {"zxid": zxid, "uses": [uses[path] for path in sorted(uses)], "is_cut": is_cut}
 
     for rows in _ephemeral_slices(tree, top, ephemerals) if tree.is_now else ():
         is_cut = search(rows)
@@ -148,6 +149,26 @@ def below(
         yield result(is_cut=is_cut)
         if is_cut:
             return
+
+
+def listed_paths(given: Mapping[str, Any]) -> list[bytes]:
+    """Return the `paths` of a request's body, which an earlier search has found. Raises ValueError."""
+    paths = given.get("paths")
+    if not isinstance(paths, list) or len(paths) > _FOUND_MAX or not all(isinstance(path, str) for path in paths):
+        raise ValueError(f"paths has to be a list of at most {_FOUND_MAX} paths")
+    return [parameters.valid_path(path) for path in dict.fromkeys(paths)]
+
+
+def listed(reader: UserView, top: bytes, paths: Iterable[bytes], wanted: Filter) -> dict[str, Any]:
+    """Return the recipes that are at `paths` now, in the form of `below`, without a search.
+
+    A path is left out if it is missing, if the user may not read it, or if it has no participants at the moment.
+    """
+    tree = reader.trees.current()
+    zxid = zxids.text(tree.zxid)
+    reader.record(tree, top)  # Raises as a search would.
+    uses = {use["path"]: use for path in paths if (use := _recipe_at(reader, tree, path, _ROWS_IN_LIST, wanted))}
+    return {"zxid": zxid, "uses": [uses[path] for path in sorted(uses)]}
 
 
 def _ephemeral_slices(tree: TreeAt, top: bytes, ephemerals: Mapping[int, Collection[bytes]]) -> Iterator[Rows]:

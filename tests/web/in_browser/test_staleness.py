@@ -231,20 +231,3 @@ def test_a_view_whose_request_hangs_or_fails_is_labelled_and_its_server_is_not_b
     for page, (part, text) in views.items():
         expect(page.locator(part)).to_have_attribute("data-held", "Not updated: It broke")
         assert text not in page.locator("main").inner_text()
-
-
-def test_a_list_of_locks_that_lags_behind_the_tree_says_so(
-    browser: Browser, server: WebUiServer, client: KazooClient
-) -> None:
-    holder = client.create("/lock/a__lock__", ephemeral=True, sequence=True, makepath=True)
-    page = open_page(browser, f"{server.address}#/recipes")
-    expect_current(page, "holds or leads")
-    label = page.get_by_text("May be out of date")
-    expect(label).to_be_hidden()
-    held = []
-    page.route("**/api/recipes*", lambda route: held.append(route), times=1)
-    client.delete(holder)
-    expect(label).to_be_visible()
-    held[0].continue_()
-    expect_current(page, "No lock, election or service")
-    expect(label).to_be_hidden()

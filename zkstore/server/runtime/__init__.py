@@ -8,5 +8,6 @@ hosts_file            the last good addresses of host names, for a start without
 logs                  log output, as text or JSON
 output                stdout and stderr that never block
 report_thread         the one thread that computes reports beside the event loop
+work_meter            the processor time that a request costs in worker threads
 systemd, pid1         running as a systemd unit, and as a container's first process
 """

@@ -5,9 +5,12 @@ system call, the event loop may have to wait for every one of those threads befo
 """
 
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 import trio
+
+from zkstore.server.runtime import work_meter
 
 _LIMITER: Final = trio.lowlevel.RunVar[trio.CapacityLimiter]("report thread")
 
@@ -17,4 +20,4 @@ async def run[*Arguments, T](work: Callable[[*Arguments], T], *arguments: *Argum
     # The first call in a run of trio creates the limiter, and later calls share it.
     limiter = _LIMITER.get(trio.CapacityLimiter(1))
     _LIMITER.set(limiter)
-    return await trio.to_thread.run_sync(work, *arguments, limiter=limiter)
+    return await trio.to_thread.run_sync(partial(work_meter.counted, work, *arguments), limiter=limiter)

@@ -13,6 +13,9 @@ export class ApiError extends Error {
   }
 }
 
+/** The key under which a response has the server's processor time for it, in ms. Copies by `...` keep it, and JSON omits it. */
+export const WORK_MS = Symbol("work_ms");
+
 /** The responses embedded in the HTML, by URL. Each is used once, and only for the first view. @type {Map<string, any>} */
 const preloaded = new Map(Object.entries(JSON.parse(document.getElementById("answers")?.textContent || "{}")));
 
@@ -37,10 +40,10 @@ export async function upload(name, query, file) {
   return answer(await send(address(name, query), { method: "POST", body: file }));
 }
 
-/** @param {string} name @param {object} [body] @param {AbortSignal} [signal] @returns {Promise<any>} */
-export async function apiPost(name, body = {}, signal) {
+/** @param {string} name @param {object} [body] @param {AbortSignal} [signal] @param {Record<string, string>} [query] @returns {Promise<any>} */
+export async function apiPost(name, body = {}, signal, query = {}) {
   const headers = { "Content-Type": "application/json" };
-  return answer(await send(address(name, {}), { method: "POST", headers, body: JSON.stringify(body), signal }));
+  return answer(await send(address(name, query), { method: "POST", headers, body: JSON.stringify(body), signal }));
 }
 
 /** @param {string} name @param {Record<string, string | number | undefined>} query */
@@ -92,6 +95,8 @@ async function answer(response) {
     const isFromProxy = response.status >= 502 && (!text || response.headers.get("Content-Type")?.startsWith("text/html"));
     value = { error: isFromProxy ? NO_ANSWER : text.trim() || response.statusText, kind: "" };
   }
+  const [, workMs] = /\bwork;dur=(\d+)/.exec(response.headers.get("Server-Timing") ?? "") ?? [];
+  if (workMs) value[WORK_MS] = Number(workMs);
   if (!response.ok) throw new ApiError(value.error, value.kind, response.status, value);
   return value;
 }

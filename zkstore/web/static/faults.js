@@ -9,9 +9,6 @@ export function faultsShown({ health, doubt }) {
   return h("div", { class: "alarm faults", role: "region", "aria-label": "Faults" }, health.faults.map(row), health.summary && h("p", {}, h("strong", {}, doubt ? sentence(health.summary) : claim(sentence(health.summary)))));
 }
 
-/** An overview is slow when a member is, which is no reason to ask less often. */
-export const OVERVIEW_BACKOFF = 1;
-
 /** Return the part of an overview that changes only with the ensemble's health. @param {any} overview */
 export function healthOf({ mode, doubt, health, states }) {
   const faults = health?.faults.map((/** @type {any} */ { server_id, kind }) => [server_id, kind]);

@@ -1,9 +1,12 @@
 /**
  * Decides whether the page is current. The rule is the same for every view:
  *
- * The page is current if its server has said within the last five seconds that it has a quorum. Otherwise the body has
- * the class `is-stale`, which greys all figures, and replaces each `claim` by "unknown". The class goes only after the
- * view has been read again.
+ * 1. The page is current while its server has said within the last five seconds that it has a quorum.
+ * 2. A part of it is current unless a read of it has failed, or has been due for five seconds, for whatever reason.
+ * 3. What is not read again by itself names its time, and below "As of" there is no view without a past (`router.js`).
+ *
+ * Whatever is not current has the class `is-stale`, which greys all figures, and replaces each `claim` by "unknown". The
+ * class goes only after the view has been read again.
  */
 import { h } from "./dom.js";
 
@@ -11,8 +14,8 @@ const SILENCE_MS = 5000;
 const CHECK_MS = 250;
 /** A longer gap between two checks means that the browser has paused the page. */
 const PAUSE_MS = 2000;
-/** An answer can be slow for good reasons, such as a silent member or a large tree, but hardly this slow. */
-const LATE_MS = 10_000;
+/** How long a part may lag behind before it says so. A read that waits for a silent member takes less. */
+export const LATE_MS = 5000;
 
 /**
  * Why the page is not current, or "". It is "behind" through no fault of the server: the tab was hidden, the machine
@@ -39,9 +42,19 @@ export function markOld(element) {
   element.dataset.held = "Updating …";
 }
 
-/** Label a part whose update hangs although the server still sends its status. @param {HTMLElement} element @param {number} askedMs */
-export function markIfLate(element, askedMs) {
-  if (performance.now() - askedMs > LATE_MS) markFailure(element, new Error("The server is slow to answer"));
+/** Await a read of a part, which looks old if that takes too long. @template T @param {HTMLElement} element @param {Promise<T>} reading */
+export async function markIfLate(element, reading, graceMs = LATE_MS) {
+  let isLate = false;
+  const timer = setTimeout(() => {
+    isLate = true;
+    markOld(element);
+  }, graceMs);
+  try {
+    return await reading;
+  } finally {
+    clearTimeout(timer);
+    if (isLate) markFailure(element, null);
+  }
 }
 
 export class Freshness {

@@ -20,10 +20,12 @@ export function largestOnRequest() {
   const list = h("div", { class: "part" });
   const when = h("small");
   const find = async () => {
+    const beginMs = serverNow();
     fill(when, "Searching …");
+    fill(list);
     await fillOrExplain(list, "the largest znodes", async () => {
       fill(list, largestShown(await apiGet("largest", { path: "/" }).finally(() => fill(when))));
-      fill(when, `at ${time(serverNow())}, of those that you may read`);
+      fill(when, `at ${time(beginMs)}, of those that you may read`);
     });
   };
   const title = h("div", { class: "title" }, h("h2", {}, "Largest znodes"), when, button({ text: "Find the largest", onclick: doing(find) }));

@@ -11,6 +11,7 @@ import { doing } from "./writes.js";
 /** @typedef {{limits?: any[], error?: string}} Limits */
 
 const PATHS = 8;
+const SIGN_MS = 250;
 const DURATIONS = { 600: "10 minutes", 3600: "1 hour", 86400: "1 day", "": "until it is lifted" };
 const RATE_HINT = "On each server. It replaces the target's earlier rate. Further requests wait.";
 
@@ -66,7 +67,8 @@ function refuse(host) {
 
 /** @param {string} session */
 async function end(session) {
-  const { selected, absence, troubles } = await apiGet("sessions", { session, count: 0 });
+  const waiting = setTimeout(note, SIGN_MS, `Asking the servers about session ${session} …`); // a silent member delays the answer
+  const { selected, absence, troubles } = await apiGet("sessions", { session, count: 0 }).finally(() => clearTimeout(waiting));
   if (absence === "unknown") throw new Error(`${troubles.join(". ")}. So session ${session} cannot be ended now.`);
   if (!selected) throw new Error(`Session ${session} has ended already.`);
   const { names, address, ephemerals, ephemerals_count: count } = selected;
@@ -91,9 +93,10 @@ export function limitsShown({ limits = [], error }) {
   if (error) return h("p", { class: "unknown" }, `The limits in force are unknown: ${error}`);
   const row = (/** @type {any} */ { target, action, kind, rate, until_ms, who, since_ms }) => {
     const does = action === "refuse" ? "refused" : `${number(rate)} requests/s`;
-    const lift = () => confirm(`Lift the limit of ${target}?`, "Lift", [h("p", {}, `Now: ${does}.`)], async () => {
+    const name = action === "refuse" ? "refusal" : "limit";
+    const lift = () => confirm(`Lift the ${name} of ${target}?`, "Lift", [h("p", {}, `Now: ${does}.`)], async () => {
       const { others } = await apiPost("lift", { target, action });
-      return `The limit of ${target} is lifted${stillInForce(others)}`;
+      return `The ${name} of ${target} is lifted${stillInForce(others)}`;
     });
     return [[target, h("small", {}, `${kind}, by ${who}, `, passed(since_ms))], does, until_ms ? passed(until_ms) : "never", button({ text: "Lift", title: `Lift: ${target}, ${does}`, onclick: lift })];
   };

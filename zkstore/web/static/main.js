@@ -8,30 +8,33 @@ import { button, escaped, fill, h, icon } from "./dom.js";
 import { edit } from "./edit_data.js";
 import { showLimits } from "./fallbacks.js";
 import { focusPane, refill, rememberFocus } from "./focus.js";
-import { Freshness, markOld } from "./freshness.js";
+import { Freshness, markIfLate, markOld } from "./freshness.js";
 import { LazyView } from "./lazy_view.js";
 import { Live, reloadWhenReady } from "./live.js";
 import { OverviewView } from "./overview.js";
-import { RecipesView } from "./recipes.js";
 import { markAbsentOld, renewShown } from "./refresh.js";
-import { go, here, HOME, link, ROOT_TAB } from "./router.js";
+import { go, hasPast, here, HOME, link, ROOT_TAB } from "./router.js";
 import { Search } from "./search.js";
 import { remove } from "./subtrees.js";
 import { Timeline } from "./timeline.js";
 import { Tree } from "./tree.js";
 import { doing, isEcho } from "./writes.js";
-import { crumbs, ZnodePane } from "./znode.js";
+import { ZnodePane } from "./znode.js";
 
 const VIEWS = /** @type {const} */ ([
-  ["overview", "Overview", true],
-  ["tree", "Tree", false],
-  ["changes", "Changes", false],
-  ["gone", "Deleted", false],
-  ["sessions", "Sessions", true],
-  ["servers", "Servers", true],
-  ["recipes", "Locks", false],
+  ["overview", "Overview"],
+  ["tree", "Tree"],
+  ["changes", "Changes"],
+  ["gone", "Deleted"],
+  ["sessions", "Sessions"],
+  ["servers", "Servers"],
+  ["recipes", "Locks"],
 ]);
 const WHOLE_TREE = ["gone", "recipes"];
+/** How long the previous znode or time may stand in for the one that is being read. */
+const TURN_MS = 300;
+/** A znode's watchers and its children's sizes change without an event, so it is read this often. */
+const ZNODE_AGE_MS = 5000;
 const KEYS = [
   ["/", "Search names and values"],
   ["Arrows", "Move, open and close in the tree"],
@@ -53,6 +56,8 @@ const tree = new Tree(() => watch());
 let shown = Promise.resolve();
 /** Whether the displayed znode changed while it could not be drawn. */
 let isBehind = false;
+/** The read of the displayed znode after a change, while it is under way. @type {Promise<void> | null} */
+let reading = null;
 let lostLogIn = "";
 /** The server's last status. @type {{mode?: string, zxid?: string}} */
 let status = {};
@@ -68,11 +73,12 @@ const views = {
   gone: new LazyView(async () => new (await import("./deleted.js")).DeletedView()),
   sessions: new LazyView(async () => new (await import("./sessions.js")).SessionsView()),
   servers: new LazyView(async () => new (await import("./servers.js")).ServersView()),
-  recipes: new RecipesView(crumbs),
+  recipes: new LazyView(async () => new (await import("./locks.js")).LocksView()),
 };
 const filesViews = {
   overview: new LazyView(async () => (await import("./files.js")).filesViews.overview),
   sessions: new LazyView(async () => (await import("./files.js")).filesViews.sessions),
+  servers: new LazyView(async () => (await import("./servers.js")).noServers()),
 };
 const state = h("span", { class: "state", role: "status" });
 const main = /** @type {HTMLElement} */ (document.getElementById("main"));
@@ -83,8 +89,8 @@ const offered = () => VIEWS.filter(([name]) => about.is_live || name !== "server
 
 /** Return where the link to a view leads. Deleted and Locks begin with the whole tree, and Tree returns to its znode. @param {string} view */
 function entrance(view) {
-  const { at, path, view: from } = here();
-  if (WHOLE_TREE.includes(view)) return { view, path: "/", at: view === "gone" ? "" : at };
+  const { path, view: from } = here();
+  if (WHOLE_TREE.includes(view)) return { view, path: "/" };
   return { view, path: view === "tree" && path === "/" && WHOLE_TREE.includes(from) ? tree.path : path };
 }
 
@@ -127,18 +133,20 @@ function enter(element) {
 async function show() {
   const place = here();
   const restoreFocus = rememberFocus(document.body);
+  reading = null; // it may hang for good, and this read replaces it
+  isBehind = false;
   markAbsentOld();
   top();
   search.follow(place.at);
   if (!about.is_live) showFiles(place.at);
   showLimits(freshness, lostLogIn);
   timeline.draw();
-  timeline.element.hidden = about.is_live && !place.at && VIEWS.some(([name, , needsServer]) => needsServer && name === place.view); // they do not show history
+  timeline.element.hidden = !hasPast(place.view);
   document.title = `${place.view === "tree" ? escaped(place.path) : VIEWS.find(([name]) => name === place.view)?.[1]} – zkstore ${about.name}`;
   main.classList.toggle("has-znode", place.path !== "/" || Boolean(place.tab));
   if (place.view === "tree") {
     enter(treeView);
-    await Promise.all([pane.show(place), tree.show(place.path, place.at)]);
+    await Promise.all([markIfLate(pane.element, pane.show(place), TURN_MS), tree.show(place.path, place.at)]);
   } else {
     const view = { ...views, ...(about.is_live ? {} : filesViews) }[/** @type {keyof typeof views} */ (place.view)];
     enter(view.element);
@@ -157,24 +165,39 @@ const isInUse = () => document.querySelector("dialog[open], .menu:popover-open, 
 
 /** @param {{path: string, what: string}} change */
 async function hear({ path, what }) {
-  tree.hear(path, what);
+  markIfLate(treeView, tree.hear(path, what));
+  await reading;
+  if (reading) return; // that read has begun after this change
   if (here().view === "tree" && !here().at && (pane.missing || pane.znode?.path) === path) {
     const isNews = what === "data" && !isBehind && !isEcho(pane.readAt);
     const tell = () => note(`${nameOf(path)} has changed`);
     isBehind = isInUse();
     if (isBehind) return isNews ? tell() : undefined; // registering the stale Stat would repeat the event
     const known = pane.znode?.stat.mzxid; // it may have been read after the change, and then needs no notice
-    await (what === "children" ? pane.renew() : pane.show(here()));
+    await readZnode(what === "children" ? pane.renew() : pane.show(here()));
     if (isNews && pane.znode?.stat.mzxid !== known) tell();
   }
   watch();
 }
 
-/** Show the changes that arrived while the znode was in use. */
+/** Await a read of the displayed znode. No other begins meanwhile, or a busy znode on a slow link would never be drawn. @param {Promise<void>} read */
+function readZnode(read) {
+  /** @type {Promise<void>} */
+  const own = markIfLate(pane.element, read).finally(() => {
+    if (reading === own) reading = null;
+  });
+  return (reading = own);
+}
+
+/** Show the changes that arrived while the znode was in use, and those that have no event. */
 async function catchUp() {
-  if (!isBehind || isInUse()) return;
-  isBehind = false;
-  if (here().view === "tree") await pane.show(here());
+  const { at, path, view } = here();
+  if (reading || isInUse() || view !== "tree" || at) return;
+  if (isBehind) {
+    isBehind = false;
+    await readZnode(pane.show(here()));
+  } else if (pane.znode?.path === path && performance.now() - pane.readAt > ZNODE_AGE_MS) await readZnode(pane.renew());
+  else return;
   watch();
 }
 
@@ -219,11 +242,11 @@ function learnFacts(facts) {
   status = facts ?? {};
   freshness.hear(facts);
   if (!facts) return;
-  views.overview.hear();
+  views.overview.hear(facts);
   views.changes.hear(facts);
   views.gone.hear(facts);
   views.sessions.hear(facts);
-  views.recipes.found.hear(facts);
+  views.recipes.hear(facts);
   pane.hear(facts);
   attempt(catchUp);
   views.servers.hear(facts);

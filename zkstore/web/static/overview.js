@@ -5,7 +5,7 @@ import { hourChart, meter, percent } from "./charts.js";
 import { clientAddress, counted, duration, minute, number, passed, rate, size, time } from "./display.js";
 import { button, fill, h, table } from "./dom.js";
 import { closed, fillOrExplain } from "./fallbacks.js";
-import { faultsShown, healthOf, OVERVIEW_BACKOFF, withCode } from "./faults.js";
+import { faultsShown, healthOf, withCode } from "./faults.js";
 import { refill } from "./focus.js";
 import { claim } from "./freshness.js";
 import { largestOnRequest } from "./largest.js";
@@ -34,16 +34,24 @@ export class OverviewView {
     this.minute = "";
     this.rows = ROWS;
     const ask = () => Promise.all([apiGet("overview", { minute: this.minute }), askLimits()]).then(([found, limits]) => ({ ...found, limits }));
-    this.refresher = new Refresher(this.element, ask, (found) => this.draw(found), { backoff: OVERVIEW_BACKOFF, health: healthOf });
+    this.refresher = new Refresher(this.element, ask, (found) => this.draw(found), { health: healthOf });
     this.largest = largestOnRequest();
     this.txns = h("div", { class: "feed" }, h("p", { class: "quiet" }, "Reading the history …"));
-    this.news = new Refresher(this.txns, () => apiGet("txns", { path: "/", count: ROWS }), ({ txns }) =>
-      refill(this.txns, txns.length ? txns.map(txnShown) : h("p", { class: "quiet box" }, "Nothing has changed yet.")), { backoff: HISTORY_BACKOFF });
+    /** The last txn that `txns` covers. */
+    this.zxid = "";
+    this.news = new Refresher(this.txns, () => apiGet("txns", { path: "/", count: ROWS }), (found) => this.drawTxns(found), { backoff: HISTORY_BACKOFF });
   }
 
-  hear() {
+  /** @param {{zxid?: string}} facts */
+  hear({ zxid }) {
     this.refresher.hear();
-    this.news.hear();
+    this.news.hear(zxid === this.zxid ? Infinity : 0);
+  }
+
+  /** @param {any} found */
+  drawTxns({ txns, until }) {
+    this.zxid = until;
+    refill(this.txns, txns.length ? txns.map(txnShown) : h("p", { class: "quiet box" }, "Nothing has changed yet."));
   }
 
   /** @param {import("./router.js").Place} place its `tab` names the minute, in ms since 1970 */
@@ -126,6 +134,7 @@ function period({ minutes, minute_ms }) {
 function tiles({ mode, doubt, zxid, znodes, connections, data_bytes, disk_bytes, backup_ms, snapshot, load, warnings, health: judged }) {
   const tile = (/** @type {string} */ name, /** @type {string} */ view, /** @type {any} */ value, /** @type {any[]} */ ...more) =>
     h("a", { class: "card tile", href: link({ view, path: "/" }) }, h("small", {}, name), h("strong", {}, value), details(...more));
+  const now = load?.minute_ms ? " now" : ""; // only the load is that of the chosen minute
   const servers = load?.servers ?? [];
   const up = judged.members_in_sync + judged.members_unchecked;
   const trouble = up < judged.members && judged.summary ? `${up} of ${judged.members} servers` : judged.faults.length && counted(judged.faults.length, "fault");
@@ -138,8 +147,8 @@ function tiles({ mode, doubt, zxid, znodes, connections, data_bytes, disk_bytes,
   return h(
     "div",
     { class: "cards graphs" },
-    tile("Health", "servers", doubt ? [dot, health] : claim(dot, health), !doubt && claim(dotted(roles, spare)), load && (backup_ms ? ["backup ", passed(backup_ms)] : "no backup")),
-    tile("Size", "tree", zxid ? counted(znodes, "znode") : "–", load && zxid && `${size(data_bytes)} of data`, load && `${size(disk_bytes)} on disk`, load && (snapshot ? ["last snapshot ", passed(snapshot.time_ms)] : "no snapshot yet")),
+    tile(`Health${now}`, "servers", doubt ? [dot, health] : claim(dot, health), !doubt && claim(dotted(roles, spare)), load && (backup_ms ? ["backup ", passed(backup_ms), `, at ${time(backup_ms)}`] : "no backup")),
+    tile(`Size${now}`, "tree", zxid ? counted(znodes, "znode") : "–", load && zxid && `${size(data_bytes)} of data`, load && `${size(disk_bytes)} on disk`, load && (snapshot ? ["last snapshot ", passed(snapshot.time_ms)] : "no snapshot yet")),
     load && tile("Load", "servers", `${rate(load.total.requests)} requests/s`, `${rate(load.total.writes)} writes/s`, `${number(load.total.slow_requests)} slow`, without(load)),
     tile("Clients", "sessions", zxid ? clients : "–", zxid && watches, load && without(load)),
   );

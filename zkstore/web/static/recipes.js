@@ -1,8 +1,7 @@
 import { about } from "./about.js";
 import { apiGet } from "./api.js";
-import { clientAddress, counted, exactTime, number, passed } from "./display.js";
+import { clientAddress, exactTime, number, passed } from "./display.js";
 import { button, h } from "./dom.js";
-import { fillOrExplain } from "./fallbacks.js";
 import { refill } from "./focus.js";
 import { claim } from "./freshness.js";
 import { Refresher } from "./refresh.js";
@@ -12,26 +11,22 @@ import { silenceNotice, unknown } from "./unknown.js";
 const ROWS = 20;
 const ROWS_MAX = 1000;
 /** A client moves and a member falls silent without a txn, so a list of contenders is also fetched after this long. */
-const AGE_MS_MAX = 4000;
-/** A list that has lacked a txn for this long says so. */
-const BEHIND_MS = 3000;
+export const AGE_MS_MAX = 4000;
 
 /** Shows a response about locks and services, and fetches it again when the tree changes. */
 export class Recipes {
-  /** @param {HTMLElement} element @param {string} question @param {(answer: any) => any} draw */
-  constructor(element, question, draw) {
+  /** @param {HTMLElement} element @param {(query: Recipes["query"]) => Promise<any>} read @param {(answer: any) => any} draw */
+  constructor(element, read, draw) {
     this.element = element;
-    this.question = question;
+    this.read = read;
+    /** @type {{path: string, at: string, count: number, filter: string}} */
     this.query = { path: "", at: "", count: ROWS, filter: "" };
     this.zxid = "";
-    /** When the page first heard of a txn that the answer lacks. */
-    this.behindSinceMs = Infinity;
-    this.behind = h("small", { class: "unknown", hidden: true }, "May be out of date: a large tree is searched less often");
-    /** @type {Promise<any>} */
+    /** The last request for an earlier time. @type {Promise<any>} */
     this.asking = Promise.resolve();
     const drawAll = (/** @type {any} */ answer) => refill(element, silenceNotice(answer, "So the connections of its clients are unknown."), draw(answer));
     // Every change is drawn at once, because a former holder must not stay on the page.
-    this.refresher = new Refresher(element, () => this.ask(), drawAll, { pauseMs: 0, waitMs: 500, health: (answer) => answer });
+    this.refresher = new Refresher(element, () => this.ask(), drawAll, { pauseMs: 0, health: (answer) => answer });
   }
 
   /** @param {string} path @param {string} at */
@@ -45,23 +40,19 @@ export class Recipes {
 
   async ask() {
     const { turn } = this.refresher;
-    await this.asking.catch(() => {}); // one request at a time, however fast the slider moves
+    if (this.query.at) await this.asking.catch(() => {}); // one request at a time, however fast the slider moves
     if (turn !== this.refresher.turn) return null;
-    const { zxid, ...answer } = await (this.asking = apiGet(this.question, this.query));
-    if (turn === this.refresher.turn) {
-      this.zxid = zxid;
-      this.behindSinceMs = Infinity;
-      this.behind.hidden = true;
-    }
+    const reading = this.read(this.query);
+    if (this.query.at) this.asking = reading;
+    const { zxid, ...answer } = await reading;
+    if (turn === this.refresher.turn) this.zxid = zxid;
     return answer;
   }
 
   /** @param {{zxid?: string}} facts */
   hear({ zxid }) {
     if (this.query.at) return;
-    if (zxid !== this.zxid) this.behindSinceMs = Math.min(this.behindSinceMs, performance.now());
-    this.behind.hidden = performance.now() - this.behindSinceMs < BEHIND_MS || this.element.matches(".is-stale");
-    const mayChangeUnseen = this.element.matches(".is-stale, :has(.use, .owner, .silence)");
+    const mayChangeUnseen = this.element.matches(":has(.use, .owner, .silence)");
     this.refresher.hear(zxid !== this.zxid ? 0 : mayChangeUnseen ? AGE_MS_MAX : Infinity);
   }
 }
@@ -73,62 +64,15 @@ export function panel() {
     found.refresher.renew();
   };
   /** @type {Recipes} */
-  const found = new Recipes(h("div", { class: "uses" }), "recipe", ({ use, owner, ...silence }) => [
+  const found = new Recipes(h("div", { class: "uses" }), (query) => apiGet("recipe", query), ({ use, owner, ...silence }) => [
     owner && h("p", { class: "owner quiet" }, "Its session: ", claim(whereabouts(owner, silence))),
     use && card(use, silence, found.query.at, use.path !== found.query.path, found.query.count < ROWS_MAX && more),
   ]);
   return found;
 }
 
-/** All locks, elections and services below a znode. */
-export class RecipesView {
-  /** @param {(path: string) => HTMLElement} crumbs */
-  constructor(crumbs) {
-    this.crumbs = crumbs;
-    this.element = h("section", { class: "pane wide", "aria-label": "Locks and services" });
-    this.filter = h("input", { type: "search", class: "filter", placeholder: "Filter by path, name or address", "aria-label": "Filter the locks and services", oninput: () => this.sift() });
-    this.typing = 0;
-    /** @type {Recipes} */
-    this.found = new Recipes(h("div", { class: "uses" }), "recipes", (answer) => this.listed(answer));
-  }
-
-  /** The server applies the filter, because it sends only a few contenders of each lock. */
-  sift() {
-    const { found } = this;
-    clearTimeout(this.typing);
-    this.typing = window.setTimeout(() => {
-      found.query.filter = this.filter.value.trim();
-      fillOrExplain(found.element, "locks and services", () => found.refresher.learn());
-    }, 200);
-  }
-
-  /** Return the locks and then the services, each under a summary. @param {any} answer */
-  listed(answer) {
-    const { uses, is_cut } = answer;
-    const group = (/** @type {boolean} */ isService, /** @type {string[]} */ [one, many], /** @type {string} */ member) => {
-      const some = uses.filter((/** @type {any} */ use) => (use.recipe === "service") === isService);
-      const summary = `${counted(some.length, one, many)}, with ${counted(some.reduce((/** @type {number} */ sum, /** @type {any} */ use) => sum + use.total, 0), member)}`;
-      return some.length ? [h("p", { class: "group" }, summary), ...some.map((/** @type {any} */ use) => card(use, answer, this.found.query.at, true, false))] : [];
-    };
-    return [
-      ...group(false, ["lock or election", "locks and elections"], "contender"),
-      ...group(true, ["service", "services"], "instance"),
-      !uses.length && h("p", { class: "quiet box" }, this.found.query.filter ? ["Nothing matches. ", unknown(answer, "Some addresses are")] : claim(`No lock, election or service ${is_cut ? "was found" : "is in use here"}.`)),
-      is_cut && h("p", { class: "quiet box" }, "The search stops after 200 results, or after the living ephemerals and 200,000 more znodes. Choose a znode in the tree to search below it."),
-    ];
-  }
-
-  /** @param {import("./router.js").Place} place */
-  async show({ path, at }) {
-    const { found } = this;
-    found.turnTo(path, at);
-    refill(this.element, this.crumbs(path), h("div", { class: "title" }, h("h1", {}, "Locks, leaders and services"), path !== "/" && h("a", { href: link({ path: "/" }) }, "Search the whole tree"), found.behind, this.filter), found.element);
-    await fillOrExplain(found.element, "locks and services", () => found.refresher.learn());
-  }
-}
-
 /** @param {any} use @param {import("./unknown.js").Silence} silence @param {string} at @param {boolean} hasPath @param {false | (() => void)} more */
-function card(use, silence, at, hasPath, more) {
+export function card(use, silence, at, hasPath, more) {
   const isService = use.recipe === "service";
   // The znodes of such a lock look the same as those of an election.
   const mayLead = use.recipe === "lock or election";

@@ -1,8 +1,11 @@
 /** Keeps a view up to date without getting in the user's way. */
+import { WORK_MS } from "./api.js";
 import { fill } from "./dom.js";
-import { markFailure, markIfLate, markOld } from "./freshness.js";
+import { LATE_MS, markFailure, markOld } from "./freshness.js";
 
 const PAUSE_MS = 2500;
+const SLOW = "The server is slow to answer";
+const COSTLY = "This is much work for the server, so it is read less often";
 
 /** @type {Refresher[]} */
 const refreshers = [];
@@ -20,22 +23,24 @@ export class Refresher {
   /**
    * @param {HTMLElement} element @param {() => Promise<any>} ask @param {(answer: any) => void} draw
    * @param {object} [how]
-   * @param {number} [how.backoff] the pause after a request is at least this many times as long as the request
-   * @param {number} [how.pauseMs] the shortest pause after a request
-   * @param {number} [how.waitMs] how long the server waits for a silent member, which is no work to back off from
+   * @param {number} [how.backoff] the pause after a request is at least this many times the work that the server reports for it
+   * @param {number} [how.pauseMs] the shortest time from one request to the next
    * @param {(answer: any) => any} [how.health] returns the part of an answer whose change is drawn whatever the user is doing
    */
-  constructor(element, ask, draw, { backoff = 5, pauseMs = PAUSE_MS, waitMs = 2000, health = () => null } = {}) {
+  constructor(element, ask, draw, { backoff = 5, pauseMs = PAUSE_MS, health = () => null } = {}) {
     this.backoff = backoff;
     this.pauseMs = pauseMs;
-    this.waitMs = waitMs;
     this.health = health;
     /** The answer that is shown and its health, as JSON, or "". */
     this.drawn = this.drawnHealth = "";
     this.element = element;
     this.ask = ask;
     this.draw = draw;
-    this.turn = this.askedMs = this.nextMs = 0;
+    this.turn = this.askedMs = 0;
+    /** When the server has had its pause. It is Infinity while a request is under way. */
+    this.nextMs = 0;
+    /** Since when the view should have been read again, or Infinity. */
+    this.dueMs = Infinity;
     refreshers.push(this);
   }
 
@@ -44,34 +49,37 @@ export class Refresher {
     this.turn++;
     this.drawn = this.drawnHealth = "";
     this.askedMs = this.nextMs = 0;
+    this.dueMs = Infinity;
     markFailure(this.element, null);
     fill(this.element);
   }
 
   /** Only the latest call draws. @param {boolean} [mayWait] */
   async learn(mayWait = false) {
-    const [turn, beginMs] = [++this.turn, performance.now()];
-    let waitedMs = 0;
-    this.askedMs = beginMs;
+    const turn = ++this.turn;
+    let workMs = 0;
+    this.askedMs = performance.now();
     this.nextMs = Infinity;
     try {
       const answer = await this.ask();
       if (turn !== this.turn) return;
       markFailure(this.element, null);
-      if (answer.silent?.length) waitedMs = this.waitMs;
+      workMs = answer[WORK_MS] ?? 0;
       const [said, health] = [JSON.stringify(answer), JSON.stringify([answer.silent, this.health(answer)])];
       if (mayWait && (said === this.drawn || (health === this.drawnHealth && this.isInUse()))) return;
       [this.drawn, this.drawnHealth] = [said, health];
       this.draw(answer);
     } catch (error) {
       if (turn !== this.turn) return;
+      workMs = /** @type {any} */ (error).reply?.[WORK_MS] ?? 0;
       if (!mayWait) this.drawn = this.drawnHealth = ""; // the caller shows the error in the figures' place
       markFailure(this.element, this.drawn ? /** @type {Error} */ (error) : null);
       if (!mayWait) throw error;
     } finally {
-      const nowMs = performance.now();
-      const tookMs = nowMs - beginMs;
-      if (turn === this.turn) this.nextMs = nowMs + Math.max(this.pauseMs, tookMs, this.backoff * (tookMs - waitedMs));
+      if (turn === this.turn) {
+        this.nextMs = performance.now() + this.backoff * workMs;
+        this.dueMs = Infinity;
+      }
     }
   }
 
@@ -83,10 +91,19 @@ export class Refresher {
     return isSelected || this.element.matches(":active");
   }
 
-  /** Refresh if it is due. @param {number} [delayMs] how much longer than usual to pause */
+  /** Refresh if it is due, and say so if it is overdue. @param {number} [delayMs] how much longer than usual the answer stays true */
   hear(delayMs = 0) {
-    if (this.nextMs === Infinity && this.drawn) markIfLate(this.element, this.askedMs);
-    if (this.element.isConnected && performance.now() > this.nextMs + delayMs) this.renew();
+    const { element } = this;
+    const nowMs = performance.now();
+    const isSound = this.drawn && !element.matches(".is-stale");
+    const lastsMs = this.pauseMs + (isSound ? delayMs : 0);
+    if (!element.isConnected || nowMs < this.askedMs + lastsMs) {
+      this.dueMs = Infinity;
+      return;
+    }
+    this.dueMs = Math.min(this.dueMs, nowMs);
+    if (nowMs >= this.nextMs) this.renew();
+    else if (this.drawn && nowMs - this.dueMs >= LATE_MS) markFailure(element, new Error(this.nextMs === Infinity ? SLOW : COSTLY));
   }
 
   renew() {

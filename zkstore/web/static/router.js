@@ -17,8 +17,8 @@ const VIEWS = ["overview", "tree", "changes", "gone", "sessions", "servers", "re
 /** The view that the page opens on. */
 export const HOME = "overview";
 
-/** A server's overview has its own minutes instead. @param {string} view */
-const hasPast = (view) => view !== "overview" || !about.is_live;
+/** Return whether a view can show an earlier time. Going to any other returns to now. @param {string} view */
+export const hasPast = (view) => ["tree", "changes", "recipes", ...(about.is_live ? [] : ["overview", "sessions"])].includes(view);
 
 /** @returns {Place} */
 export function here() {

@@ -1,5 +1,7 @@
+import { about } from "./about.js";
 import { apiGet, stream } from "./api.js";
-import { counted } from "./display.js";
+import { serverNow } from "./clock.js";
+import { counted, time } from "./display.js";
 import { fill, h, icon } from "./dom.js";
 import { focusPane } from "./focus.js";
 import { go, here, link } from "./router.js";
@@ -15,7 +17,7 @@ export class Search {
       "aria-label": "Search names and values",
       "aria-controls": "found",
       oninput: () => this.wait(),
-      onfocus: () => (this.found.childElementCount ? this.open() : this.look()),
+      onfocus: (/** @type {FocusEvent} */ { relatedTarget }) => (this.found.contains(/** @type {Node} */ (relatedTarget)) ? this.open() : this.look()), // earlier hits may be out of date
       onkeydown: (/** @type {KeyboardEvent} */ event) => this.press(event),
     });
     this.found = h("div", { id: "found", class: "found", hidden: true, onkeydown: (/** @type {KeyboardEvent} */ event) => this.move(event) });
@@ -72,6 +74,7 @@ export class Search {
   async look() {
     const text = this.input.value;
     this.sought = text;
+    this.stopping.abort();
     if (!text) {
       this.found.hidden = true;
       return fill(this.found);
@@ -82,15 +85,16 @@ export class Search {
     const list = h("div", {});
     fill(this.found, status, list);
     this.open();
+    const when = about.is_live && !here().at ? `, at ${time(serverNow())}` : ""; // the hits may stay open for long
     let count = 0;
     try {
       await stream("search", { text, path: this.top(), values: "true", at: here().at }, signal, (piece) => {
         if (signal.aborted) return;
         count += piece.found.length;
         list.append(...piece.found.map((/** @type {any} */ each) => this.hit(each, text)));
-        fill(status, `${counted(count, "match", "matches")}${piece.is_cut ? " and more" : ""} in ${counted(piece.looked_at, "znode")}`);
+        fill(status, `${counted(count, "match", "matches")}${piece.is_cut ? " and more" : ""} in ${counted(piece.looked_at, "znode")}${when}`);
       });
-      if (!count) fill(status, this.top() === "/" ? "Nothing matches." : `Nothing matches in ${this.top()}.`);
+      if (!count) fill(status, this.top() === "/" ? `Nothing matches${when}.` : `Nothing matches in ${this.top()}${when}.`);
     } catch (error) {
       const failed = /** @type {import("./api.js").ApiError} */ (error);
       if (!signal.aborted) fill(status, failed.message, failed.status === 403 && ". To open a subtree that you may read, type its path and press Enter.");

@@ -1,9 +1,9 @@
 import { apiGet } from "./api.js";
 import { hourChart, percent } from "./charts.js";
-import { counted, duration, number, passed, rate, size, time } from "./display.js";
-import { h, table } from "./dom.js";
+import { counted, duration, exactTime, number, passed, rate, size, time } from "./display.js";
+import { h, icon, table } from "./dom.js";
 import { fillOrExplain } from "./fallbacks.js";
-import { faultsShown, healthOf, OVERVIEW_BACKOFF, sentence } from "./faults.js";
+import { faultsShown, healthOf, sentence } from "./faults.js";
 import { refill } from "./focus.js";
 import { claim } from "./freshness.js";
 import { Refresher } from "./refresh.js";
@@ -23,7 +23,7 @@ export class ServersView {
   constructor() {
     this.element = h("section", { class: "pane wide", "aria-label": "Servers" }, h("p", { class: "quiet" }, "Asking the servers …"));
     const ask = () => Promise.all([apiGet("server"), apiGet("overview")]).then(([own, overview]) => ({ ...overview, own }));
-    this.refresher = new Refresher(this.element, ask, (overview) => this.draw(overview.own, overview), { backoff: OVERVIEW_BACKOFF, health: healthOf });
+    this.refresher = new Refresher(this.element, ask, (overview) => this.draw(overview.own, overview), { health: healthOf });
   }
 
   hear() {
@@ -57,6 +57,7 @@ export class ServersView {
         ["Uptime", figures.uptime && duration(figures.uptime)],
         ["On disk", found.log_bytes === undefined ? "" : onDisk(found.data_bytes, found.log_bytes)],
         ["Last snapshot", found.snapshot ? h("span", {}, passed(found.snapshot.time_ms), `, at ${time(found.snapshot.time_ms)}, of zxid ${found.snapshot.zxid}`) : found.zxid && "none yet"],
+        ["Last backup", overview.backup_ms && h("span", {}, passed(overview.backup_ms), `, at ${exactTime(overview.backup_ms)}`)],
         ["History", used === undefined ? "" : `${size(used)} of ${size(figures.history_budget_bytes ?? 0)}`],
         ["Sync to disk", figures.avg_fsynctime === undefined ? "" : `${Number(figures.avg_fsynctime).toFixed(2)} ms on average, ${Math.round(figures.max_fsynctime)} ms at most`],
         ["Watches", found.zxid && number(figures.watch_count ?? 0)],
@@ -66,6 +67,12 @@ export class ServersView {
     );
   }
 }
+
+/** What a link to this view shows of files. */
+export const noServers = () => ({
+  element: h("section", { class: "pane wide" }, h("div", { class: "empty" }, icon("servers"), h("h1", {}, "Files have no servers"), h("p", {}, "To see the servers, open the web UI of one that is running."))),
+  show() {},
+});
 
 /** @param {any[]} events @param {import("./unknown.js").Silence} silence */
 function recent(events, silence) {
@@ -94,11 +101,10 @@ function members(found, loads, faults, states) {
       claim(fault ? `fault: ${fault.kind.replace("_", " ")}` : isInStep === null || state === null ? blank() : isInStep ? "in step" : "away, or catching up"),
       claim(lag === null || state === null ? blank() : counted(lag, "txn")),
       ...(load?.mode ? [number(load.connections), rate(load.requests), milliseconds(load.write_latency_ms), percent(load.cpu, 1)] : Array.from({ length: 4 }, blank)),
-      member.client_address || "–",
-      member.peer_address || "–",
+      [member.client_address || "–", member.peer_address && h("small", {}, `peers: ${member.peer_address}`)],
     ];
     return h("tr", { class: fault ? "faulty" : member.is_this ? "this" : "" }, h("th", { scope: "row" }, member.id, member.is_this ? " (this one)" : ""), cells.map((cell) => h("td", {}, cell)));
   };
-  const heads = ["Server", "Role", "Epoch", "State", "Lag", "Clients", "Requests/s", "Write latency", "CPU", "For clients", "For peers"];
+  const heads = ["Server", "Role", "Epoch", "State", "Lag", "Clients", "Requests/s", "Write latency", "CPU", "Addresses"];
   return h("table", { class: "members" }, h("thead", {}, h("tr", {}, heads.map((name) => h("th", {}, name)))), h("tbody", {}, found.map(row)));
 }
