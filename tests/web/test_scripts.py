@@ -466,14 +466,14 @@ def test_a_path_is_copied_where_the_browser_has_no_clipboard_for_the_page(page: 
 def test_another_view_takes_no_tab_of_a_znode_along(page: Page) -> None:
     script = f"""() => {{{assets.script("router")}
       location.hash = "#/tree/a?at=0x1&tab=history";
-      const changes = [{{ view: "sessions" }}, {{ at: "0x2" }}, {{ path: "/b" }}, {{ view: "gone", tab: "x" }}];
+      const changes = [{{ view: "changes" }}, {{ at: "0x2" }}, {{ path: "/b" }}, {{ view: "gone", tab: "x" }}];
       return changes.map($router.link);
     }}"""
     assert page.evaluate(script) == [
-        "#/sessions/a?at=0x1",
+        "#/changes/a?at=0x1",
         "#/tree/a?at=0x2&tab=history",
         "#/tree/b?at=0x1",
-        "#/gone/a?at=0x1&tab=x",
+        "#/gone/a?tab=x",
     ]
 
 

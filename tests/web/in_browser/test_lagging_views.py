@@ -19,6 +19,10 @@ pytestmark = pytest.mark.heavy
 STALE = re.compile("is-stale")
 LOCKS = re.compile(r"/api/recipes\?")
 AN_HOUR_PASSES = "{ const now = performance.now.bind(performance); performance.now = () => now() + 3600_000; }"
+REFUSE = """async (target) => {
+  const headers = { "Content-Type": "application/json", "X-Zkstore-Page": "1" };
+  return (await fetch("/api/refuse", { method: "POST", headers, body: JSON.stringify({ target }) })).status;
+}"""
 
 
 def contend(client: KazooClient, lock: str, name: str) -> str:
@@ -90,7 +94,7 @@ def test_a_server_that_was_cut_off_never_shows_the_former_holder_as_current(brow
             page = open_page(browser, f"{(here.data_dir / 'owner-link').read_text().strip()}#/recipes")
             expect_holder(page, "first")
 
-            ensemble.partition([here])
+            ensemble.partition([ensemble.leader(), there])
             client.delete(holder)
             expect(page.locator("#limits")).to_contain_text("This server has no quorum")
             expect(page.locator(".searched")).to_have_class(STALE)
@@ -134,7 +138,8 @@ def test_the_search_box_searches_again_when_it_is_opened_again(
     box, found = page.get_by_label("Search names and values"), page.locator("#found")
     box.fill("needle")
     expect(found).to_contain_text(re.compile(r"1 match in \d+ znodes, at \d\d:\d\d:\d\d"))
-    box.press("Escape")
+    page.get_by_role("treeitem", name="app").click()
+    expect(found).to_be_hidden()
     client.set("/app", b"hay")
     box.focus()
     expect(found).to_contain_text("Nothing matches")
@@ -217,7 +222,7 @@ def test_end_gives_a_sign_while_it_waits_and_a_refusal_is_lifted_by_its_name(
     held[0].continue_()
     page.get_by_role("dialog").get_by_role("button", name="Cancel").click()
 
-    assert page.request.post(f"{server.address}api/refuse", data={"target": "192.0.2.7", "duration_s": 600}).ok
+    assert page.evaluate(REFUSE, "192.0.2.7") == 200
     page.get_by_role("button", name="Lift").click()
     page.get_by_role("dialog", name="Lift the refusal of 192.0.2.7?").get_by_role("button", name="Lift").click()
     expect(page.locator("#notes")).to_contain_text("The refusal of 192.0.2.7 is lifted")
