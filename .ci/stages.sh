@@ -12,9 +12,20 @@ only_long="operator migration faults endurance mutants clickhouse"
 # These read the README or the manual, so they run again after a change to prose alone.
 reading_prose="change slow manual systemd browsers operator migration chart debian"
 
-# The stages of one commit share an installation.
+# The stages of one commit share an installation. It has the optimized build, because -O2 can expose undefined behaviour
+# that -Og hides. The stage `change` tests the quick build.
 prepare() {
-    if [ "$(cat .venv/installed 2>/dev/null)" = "$commit" ] && require_extension; then
+    install_once
+    if ! has_build optimized; then
+        echo "+ ZKSTORE_BUILD=optimized python -m zkstore.installation"
+        env -u CFLAGS -u LDFLAGS ZKSTORE_BUILD=optimized .venv/bin/python -m zkstore.installation 2>&1 |
+            sed -E '/^(building|training) the /d'
+    fi
+    require_build optimized
+}
+
+install_once() {
+    if [ "$(cat .venv/installed 2>/dev/null)" = "$commit" ]; then
         install_programs
     else
         install_all
@@ -188,7 +199,7 @@ stage_chart() {
     test_part chart
 }
 
-# the C extension with the newest gcc
+# both builds of the C extension with the newest gcc
 stage_newest() { bash .ci/newest; }
 
 # the README's commands and the container image on Debian 13

@@ -4,6 +4,9 @@ The backend wraps setuptools and builds the optional C extension. If the extensi
 tagged for this platform. Otherwise the wheel is pure. `python -m zkstore.installation` rebuilds the extension in a
 checkout.
 
+With ZKSTORE_BUILD=optimized, the extension is trained by `testing/training.py`, and is no longer optional: any failure
+ends the installation.
+
 This module may import only the standard library, `common.system` and `native`, because pip runs it before any
 dependency is installed.
 """
@@ -17,20 +20,34 @@ import subprocess
 import sys
 import sysconfig
 import tempfile
+import time
+import tomllib
 import traceback
 from collections.abc import Mapping
 from contextlib import suppress
 from importlib import import_module, util
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NoReturn
 
 from zkstore import native
 from zkstore.common import system
 from zkstore.native import build, object_cache
+from zkstore.native.translation import ROOT
 
 LMDB: Final = "lmdb>=3.1,<4"
 _CYTHON: Final = "Cython~=3.3.2"  # 3.3.0 writes invalid C, and a feature release may change what `translation` uses.
 _GET_COMPILER: Final = "install gcc and the C library's headers (Debian: apt install gcc libc6-dev)"
+_GET_GCC: Final = "it needs gcc 10 or later with its library libgcov; install that, and name it in CC"
+# The training imports the extension from the folder that is its first argument, and leaves an installed one alone.
+_TRAINING: Final = """
+import sys
+from zkstore import native
+native.__path__.insert(0, sys.argv[1])
+from zkstore.testing import training
+training.main(sys.argv[2])
+"""
+_TRAINING_S_MAX: Final = 900  # This leaves room for a slow disk, or an emulated processor.
+_TRAINING_NEEDS: Final = "The training needs zkstore's dependencies, free ports on 127.0.0.1, and 1 GB in TMPDIR"
 # An error of the compiler ("x.c:1:2: error: "), Python ("OSError: "), the linker ("ld: ") or Cython ("x.py:1:2: ").
 _ERROR_LINE: Final = r"\berror: |Error: |\bld: (?!warning)|^\S+\.(py|pyx|pxd):\d+:\d+: "
 _ERROR_CHARS_MAX: Final = 500
@@ -209,11 +226,28 @@ def _why_cython_is_unfit() -> str | None:
     return f"it needs {_CYTHON}, but {installed} is installed"
 
 
+def _wanted_build() -> native.Build:
+    """Return the build that the environment asks for. Exit if there is no such build."""
+    text = os.environ.get(native.BUILD_VARIABLE, "")
+    try:
+        return native.Build(text.strip().lower() or native.Build.QUICK)
+    except ValueError:
+        raise SystemExit(f"{native.BUILD_VARIABLE} is {text!r}; set it to {' or '.join(native.Build)}") from None
+
+
 def compile_extension(directory: Path, target: Path) -> bool:
-    """Compile the extension in `directory`, and put it at `target`. On failure, say why and return False."""
+    """Compile the extension in `directory`, and put it at `target`. Return whether that succeeded."""
+    if _wanted_build() is native.Build.OPTIMIZED:
+        _compile_optimized(directory, target)
+        return True
+    return _compile_quick(directory, target)
+
+
+def _compile_quick(directory: Path, target: Path) -> bool:
+    """On failure, say why, leave no binary, and return False."""
     failure_file = target.with_name(native.FAILURE_FILE)
     failure_file.unlink(missing_ok=True)
-    target.unlink(missing_ok=True)  # Never overwrite in place: that would crash a server that has the file mapped.
+    target.unlink(missing_ok=True)
 
     why = _why_skipped()
     if why is None:
@@ -237,8 +271,7 @@ def _try_build(directory: Path, target: Path) -> str | None:
     """Build the extension, and return the error if that fails."""
     try:
         binary = build.build(_compiler(), directory, system.usable_cores(), cache=object_cache.directory())
-        target.parent.mkdir(parents=True, exist_ok=True)
-        Path(shutil.copy(binary, target.with_suffix(".new.so"))).replace(target)
+        _put(binary, target)
     except subprocess.CalledProcessError as error:
         sys.stderr.write(error.stdout)
         return _describe(error)
@@ -250,9 +283,100 @@ def _try_build(directory: Path, target: Path) -> str | None:
     return None
 
 
+def _put(binary: Path, target: Path) -> None:
+    """Never overwrite in place: that would crash a server that has the file mapped."""
+    target.parent.mkdir(parents=True, exist_ok=True)
+    Path(shutil.copy(binary, target.with_suffix(".new.so"))).replace(target)
+
+
 def build_in_place() -> bool:
     """Rebuild the extension in a checkout, reusing what is unchanged. Return whether that succeeded."""
     return compile_extension(Path("build/native"), _binary())
+
+
+# --- the optimized build --------------------------------------------------------------------------
+
+
+def _compile_optimized(directory: Path, target: Path) -> None:
+    """On failure, exit with the reason, and leave `target` as it is."""
+    _require_profiling()
+    if why := _why_cython_is_unfit():
+        _give_up(why)
+    try:
+        _put(build.build_optimized(_compiler(), directory, system.usable_cores(), _train), target)
+        target.with_name(native.FAILURE_FILE).unlink(missing_ok=True)
+    except subprocess.CalledProcessError as error:
+        sys.stderr.write(error.stdout)
+        _give_up(_describe(error))
+    except (SyntaxError, OSError) as error:
+        _give_up(str(error))
+    except KeyboardInterrupt:
+        raise SystemExit("the optimized build of the C extension was interrupted") from None
+
+
+def _require_profiling() -> None:
+    """Exit unless this machine can make the optimized build."""
+    if why := _why_skipped() or _obstacle():
+        _give_up(why)
+    try:
+        build.check_profiling(_compiler())
+    except subprocess.CalledProcessError as error:
+        _give_up(f"{_describe(error)}; {_GET_GCC}")
+    except (OSError, ValueError) as error:
+        _give_up(f"the compiler cannot be run ({error})")
+
+
+def _train(binary: Path) -> None:
+    """Run the training on this binary, and exit if it fails.
+
+    The servers are threads of one child process. The child exits when its input ends, so it cannot outlive this one.
+    """
+    # libgcov must write the profile beside the object files, and fail if it cannot.
+    variables = {name: value for name, value in os.environ.items() if not name.startswith(("ZKSTORE_", "GCOV_"))}
+    variables["GCOV_EXIT_AT_ERROR"] = "1"
+    variables.pop("PYTHONSAFEPATH", None)  # The child imports zkstore from its working directory.
+    command = [sys.executable, "-B", "-c", _TRAINING, str(binary.parent)]
+    input_end, own_end = os.pipe()
+    with (
+        tempfile.TemporaryDirectory(prefix="zkstore-training-") as data,
+        os.fdopen(input_end, "rb") as stdin,
+        os.fdopen(own_end, "wb"),
+        subprocess.Popen(
+            [*command, data], cwd=ROOT, env=variables, stdin=stdin, stdout=subprocess.PIPE, stderr=subprocess.STDOUT
+        ) as child,
+    ):
+        try:
+            output = _await_training(child)
+        finally:
+            child.kill()
+    if child.returncode:
+        sys.stderr.write(output)
+        _give_up(f"its training failed ({_training_error(child.returncode, output)}). {_TRAINING_NEEDS}")
+
+
+def _await_training(child: subprocess.Popen[bytes]) -> str:
+    """Report the progress until the training has ended, and return its output. Exit if it takes too long."""
+    began_s = time.monotonic()
+    while True:
+        took_s = time.monotonic() - began_s
+        if took_s > _TRAINING_S_MAX:
+            _give_up(f"its training has not ended after {_TRAINING_S_MAX} s. {_TRAINING_NEEDS}")
+        sys.stderr.write(f"training the C extension: {took_s:.0f} s\n")
+        with suppress(subprocess.TimeoutExpired):
+            return child.communicate(timeout=build.PROGRESS_INTERVAL_S)[0].decode(errors="replace")
+
+
+def _training_error(exit_code: int, output: str) -> str:
+    if exit_code < 0:
+        return f"it was ended by signal {-exit_code}"
+    return output.strip().rpartition("\n")[2] or f"exit code {exit_code}"
+
+
+def _give_up(why: str) -> NoReturn:
+    raise SystemExit(
+        f"zkstore cannot make the optimized build of its C extension: {why}.\n"
+        f"Fix that and try again, or set {native.BUILD_VARIABLE}={native.Build.QUICK} for a server that is slower."
+    )
 
 
 # --- the hooks of PEP 517 and PEP 660 -------------------------------------------------------------
@@ -263,7 +387,13 @@ def get_requires_for_build_wheel(config_settings: Mapping[str, Any] | None = Non
 
     The installer stops if it cannot get Cython, because PEP 517 has no optional requirements. Fetching Cython here
     would bypass the index that the user named on the installer's command line, which a hook cannot see.
+
+    The training of the optimized build runs servers, so it also needs zkstore's own dependencies.
     """
+    if _wanted_build() is native.Build.OPTIMIZED:
+        _require_profiling()
+        project = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]
+        return [_CYTHON, *project["dependencies"]]
     return [] if _why_skipped() or _obstacle() else [_CYTHON]
 
 
@@ -311,5 +441,5 @@ def __getattr__(hook: str) -> Any:
 
 
 if __name__ == "__main__":
-    os.chdir(Path(__file__).parents[1])
+    os.chdir(ROOT)
     sys.exit(0 if build_in_place() else 1)

@@ -130,7 +130,7 @@ def test_the_build_prints_while_the_compiler_works(tools: Tools, monkeypatch: py
 
     with monkeypatch.context() as patch:
         patch.setattr(build, "_run", run)
-        patch.setattr(build, "_PROGRESS_INTERVAL_S", 0.001)
+        patch.setattr(build, "PROGRESS_INTERVAL_S", 0.001)
         patch.setattr(sys, "stderr", SimpleNamespace(write=lambda line: (lines.append(line), has_printed.set())))
         build.build(["cc"], tools.folder)
     assert [lines[0], lines[-1]] == [f"building the C extension: {done} of 3 parts done\n" for done in (0, 3)]

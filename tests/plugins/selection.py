@@ -32,7 +32,8 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 def pytest_report_header(config: pytest.Config) -> list[str]:
-    lines = [f"the C extension is {'used' if native.is_used() else 'not used'}"]
+    build = native.used_build()
+    lines = [f"the C extension is used ({build} build)" if build else "the C extension is not used"]
     return lines if _takes_slow_tests(config) else [*lines, "slow tests are left out; CI=true runs them too"]
 
 

@@ -183,7 +183,7 @@ def ask_for_builds(options: argparse.Namespace, plan: MeasurePlan, work: Path) -
     builds = {each.name: under_test.ask_for_build(each, work / f"build-{each.name}") for each in plan.zkstores()}
     text = "; ".join(f"{name} runs {build}" for name, build in builds.items())
     progress(text)
-    if builds[plan.ours.name] != under_test.COMPILED and not options.pure:
+    if not builds[plan.ours.name].startswith(under_test.COMPILED) and not options.pure:
         progress("The README's figures need the C extension: install this checkout again, and use that venv's Python.")
     return text
 

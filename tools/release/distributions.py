@@ -3,7 +3,7 @@
 There is no pure wheel, because pip would prefer that to compiling the sdist on a Python that has no wheel of its own.
 
 auditwheel checks that each wheel runs with glibc 2.28 and later, and gives it its manylinux tags. Each wheel must then
-use its C extension and pass the crash test in a new environment. twine checks the metadata.
+use the optimized build of its C extension, and pass the crash test in a new environment. twine checks the metadata.
 """
 
 import argparse
@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import Final
 
 from tools.harness.old_releases import ROOT
+from zkstore import native
 
 _PLATFORM: Final = f"manylinux_2_28_{platform.machine()}"  # RHEL 8. auditwheel adds older tags if they fit too.
 _USUAL_PYTHONS: Final = (sys.executable, *(f"python3.{minor}" for minor in range(15, 30)))
@@ -33,8 +34,9 @@ print("%d.%d" % sys.version_info[:2]) if can_have_extension() else sys.exit("it 
 _REQUIRE_EXTENSION: Final = """
 import sys
 from zkstore import native
-state, extension, error = native.load()
-sys.exit(None if extension else "the wheel runs " + native.describe(state, error))
+state, _, error = native.load()
+if native.used_build() is not native.Build.OPTIMIZED:
+    sys.exit("the wheel runs " + native.describe(state, error, native.used_build()))
 """
 
 
@@ -98,15 +100,14 @@ def _build_sdist(scratch: Path) -> Path:
 
 def _build_wheel(sdist: Path, python: str, folder: Path) -> Path:
     """Build a wheel, give it its portable tag, install it in a new environment, and run the crash test there."""
-    print(f"building and testing the wheel for {python}", flush=True)
+    print(f"building and testing the wheel for {python}; this takes minutes", flush=True)
     _run(python, "-m", "venv", "--without-pip", folder / "venv")
     programs = folder / "venv/bin"
     pip = ("pip", "--python", programs / "python")
     _run_module(*pip, "wheel", "--no-deps", "--no-cache-dir", "--wheel-dir", folder, sdist)
     [wheel] = folder.glob("*.whl")
-    if not wheel.name.endswith("-any.whl"):  # A pure one fails below, with the build's error.
-        _run_module("auditwheel", "repair", "--plat", _PLATFORM, "--wheel-dir", folder / "portable", wheel)
-        [wheel] = folder.glob("portable/*.whl")
+    _run_module("auditwheel", "repair", "--plat", _PLATFORM, "--wheel-dir", folder / "portable", wheel)
+    [wheel] = folder.glob("portable/*.whl")
     _run_module(*pip, "install", "--no-compile", wheel)
     _run(programs / "python", "-c", _REQUIRE_EXTENSION, cwd=folder)
     _run(programs / "zkstore", "crash-test", ".", "--duration", "2s", cwd=folder)
@@ -119,6 +120,7 @@ def _run_module(*words: str | Path) -> None:
 
 def _run(*command: str | Path, cwd: Path = ROOT) -> str:
     variables = {name: value for name, value in os.environ.items() if not name.startswith(_LOCAL_VARIABLES)}
+    variables[native.BUILD_VARIABLE] = native.Build.OPTIMIZED
     variables["PATH"] = os.pathsep.join([sysconfig.get_path("scripts"), *os.get_exec_path()])  # for patchelf
     done = subprocess.run(command, cwd=cwd, env=variables, capture_output=True, errors="replace", check=False)
     if done.returncode:

@@ -8,7 +8,7 @@ extension, or with ZKSTORE_COMPILED=false, it does nothing. The choice holds for
     translation.py                turns a module into Cython's input, and has the rules for compiled code
     checks.py                     finds the code that breaks those rules
     units.py, units.h             joins the translated modules into a few translation units, and shortens their C code
-    build.py                      runs Cython and the C compiler
+    build.py                      runs Cython and the C compiler, for the quick build or the optimized one
     object_cache.py               keeps the object files for the next install
 
 Mark only what a profile shows to be hot, because compiling it lengthens every installation.
@@ -46,6 +46,7 @@ type i64 = int
 
 EXTENSION: Final = f"{__name__}._extension"
 VARIABLE: Final = "ZKSTORE_COMPILED"
+BUILD_VARIABLE: Final = "ZKSTORE_BUILD"
 FAILURE_FILE: Final = "build-failure.txt"
 """A failed build leaves this file in the binary's place, because pip hides the build's output.
 
@@ -64,6 +65,13 @@ class ExtensionState(StrEnum):
     BUILD_FAILED = "build_failed"
     STALE = "stale"
     BROKEN = "broken"
+
+
+class Build(StrEnum):
+    """How the extension is compiled. These are the values of ZKSTORE_BUILD, which only an installation reads."""
+
+    QUICK = "quick"
+    OPTIMIZED = "optimized"
 
 
 CURED_BY_INSTALLING: Final = (ExtensionState.NOT_BUILT, ExtensionState.STALE, ExtensionState.BROKEN)
@@ -139,8 +147,10 @@ def _read_failure() -> Loaded:
         return Loaded(ExtensionState.NOT_BUILT)
 
 
-def describe(state: ExtensionState, error: str | None) -> str:
-    """Return a state's description with its error, worded to follow "it runs"."""
+def describe(state: ExtensionState, error: str | None, build: Build | None = None) -> str:
+    """Return a state's description with its error or its build, worded to follow "it runs"."""
+    if build:
+        return f"{STATE_DESCRIPTIONS[state]} ({build} build)"
     if error and state is ExtensionState.NOT_BUILT:
         return f"in Python alone: the C extension is not built, because {error}. Once that is fixed, {AGAIN}"
     return f"{STATE_DESCRIPTIONS[state]}. The error: {error}" if error else STATE_DESCRIPTIONS[state]
@@ -149,6 +159,14 @@ def describe(state: ExtensionState, error: str | None) -> str:
 def is_used() -> bool:
     """Return whether this process runs the request path as compiled code."""
     return load().extension is not None
+
+
+def used_build() -> Build | None:
+    """Return which build of the extension this process uses, or None if it runs in Python alone."""
+    extension = load().extension
+    if extension is None:
+        return None
+    return Build(getattr(extension, "BUILD", Build.QUICK))
 
 
 def is_switched_off() -> bool:

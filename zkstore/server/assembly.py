@@ -162,6 +162,6 @@ def _log_extension() -> None:
     is_missed = state is native.ExtensionState.NOT_BUILT and system.can_have_extension() and os.isatty(2)
     faults = native.ExtensionState.BUILD_FAILED, native.ExtensionState.STALE, native.ExtensionState.BROKEN
     level = logging.WARNING if is_missed or state in faults else logging.INFO
-    logger.log(level, "the server runs %s", native.describe(state, error))
+    logger.log(level, "the server runs %s", native.describe(state, error, native.used_build()))
     if state in native.CURED_BY_INSTALLING and system.can_have_extension():
         logger.log(level, "to install zkstore again, %s", rebuild_advice())

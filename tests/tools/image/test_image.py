@@ -117,7 +117,7 @@ def try_it(podman: Podman) -> None:
     podman("exec", "my-zk", "zkCli.sh", "create", "/test", "count=0")
     podman("exec", "my-zk", "bin/zkCli.sh", "set", "/test", "count=1")
     assert podman("exec", "my-zk", "sh", "-c", COMPILED_AT_START) == "0\n"
-    assert "runs with the C extension" in podman("exec", "my-zk", "zkstore", "status", "--versions")
+    assert "with the C extension (optimized build)" in podman("exec", "my-zk", "zkstore", "status", "--versions")
     assert podman("exec", "my-zk", "sh", "-c", "command -v gcc cc || true") == ""
     podman("stop", "my-zk")
     # it exited cleanly, and was not killed

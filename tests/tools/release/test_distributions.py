@@ -27,14 +27,14 @@ def test_a_release_is_not_mixed_with_older_files(tmp_path: Path, capsys: pytest.
 
 
 @pytest.mark.long
-def test_only_a_wheel_with_the_extension_is_released(
+def test_only_a_wheel_with_the_optimized_extension_is_released(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     pytest.importorskip("auditwheel", reason="needs the extra `release`")
     arguments = [sys.executable, f"--output={tmp_path}"]
     monkeypatch.setenv("CC", "false")
     assert main(arguments) == 1
-    assert "the wheel runs in Python alone" in capsys.readouterr().err
+    assert "cannot make the optimized build of its C extension: false failed" in capsys.readouterr().err
     monkeypatch.delenv("CC")
     assert main(arguments) == 0
     wheel, sdist = sorted(path.name for path in tmp_path.iterdir())

@@ -118,6 +118,9 @@ def ask_for_build(program: ServerUnderTest, home: Path) -> str:
     with RunningServer(program, home, settings={"admin.enableServer": "false"}) as server:
         server.wait_until_serving()
         mntr = four_letter_word(server.address, b"mntr").decode()
+    for build in native.Build:
+        if f"zk_{build}_zkstore_extension_build\t1" in mntr:
+            return native.describe(native.ExtensionState.USED, None, build)
     for state in native.ExtensionState:
         if f"zk_{state}_zkstore_extension" in mntr:
             is_used = state is native.ExtensionState.USED

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 lazy import tomllib
 
+from zkstore import native
 from zkstore.common import decoding, failpoints
 from zkstore.errors import ConfigError
 from zkstore.model.escaping import shorten
@@ -54,9 +55,10 @@ _ASSIGNMENT: Final = r"(?s)([\w.-]+)\s*=\s*(.*)"
 
 _NOT_SETTINGS: Final = (
     failpoints.VARIABLE,
+    native.BUILD_VARIABLE,
     *(PREFIX + name for name in ("SERVER", "PROFILE", "AUTH", "CA", "CERT", "KEY", "FENCE", "LOCK_ZNODE")),
 )
-"""Variables with the prefix that are not settings: failpoints, the commands' options, and what `zkstore lock` sets."""
+"""Variables with the prefix that are not settings: for failpoints, the build and commands, or from `zkstore lock`."""
 
 
 def from_file(path: Path) -> list[RawSetting]:
