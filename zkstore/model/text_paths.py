@@ -11,6 +11,12 @@ def parent_of(path: str) -> str:
     return path.rpartition("/")[0] or "/"
 
 
+def split(path: str) -> tuple[str, str]:
+    """Return the path of a znode's parent, and the znode's name."""
+    parent, _, name = path.rpartition("/")
+    return parent or "/", name
+
+
 def ancestors(path: str) -> list[str]:
     """Return the paths above `path`, from its parent up to the root."""
     found = []
@@ -23,3 +29,8 @@ def ancestors(path: str) -> list[str]:
 def is_within(path: str, top: str) -> bool:
     """Return whether `path` is `top`, or below it."""
     return top == "/" or path == top or path.startswith(top + "/")
+
+
+def overlap(one: str, other: str) -> bool:
+    """Return whether one of the paths is within the other."""
+    return is_within(one, other) or is_within(other, one)

@@ -185,8 +185,8 @@ def test_a_link_above_the_folder_that_switches_during_the_read_mixes_no_versions
     link.symlink_to("1")
     data_of = local_folder._data_of
 
-    def read_and_switch(entry, bytes_max):
-        data = data_of(entry, bytes_max)
+    def read_and_switch(*arguments):
+        data = data_of(*arguments)
         link.unlink()
         link.symlink_to("2")
         return data

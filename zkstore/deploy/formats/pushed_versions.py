@@ -15,7 +15,7 @@ from zkstore.deploy.formats.json_values import encodable
 from zkstore.deploy.formats.listing import Header, Listing
 from zkstore.model import paths
 from zkstore.model.stat import Stat
-from zkstore.model.text_paths import ancestors, child_of, is_within
+from zkstore.model.text_paths import ancestors, child_of, is_within, split
 
 type Znodes = Mapping[str, tuple[bytes | None, Stat]]
 """The data and the Stat of znodes by their paths, as in a mirror."""
@@ -74,11 +74,15 @@ class Listings:
 
     def mark(self, path: str) -> str | None:
         """Return a znode's mark in its parent's listing, or None if it is not listed."""
-        parent, name = _split(path)
+        parent, name = split(path)
         return self._listings[parent].marks.get(name) if parent in self._listings else None
 
     def is_listed_file(self, path: str) -> bool:
         return listing.is_listed_file(self.mark(path), self._znodes[path][0])
+
+    def has_label(self) -> bool:
+        """Return whether any listing has the label of a push."""
+        return any(each.header and each.header.label for each in self._listings.values())
 
     def version_at(self, path: str) -> PushedVersion | None:
         """Return the last push in the subtree at `path`, or None if no listing tells.
@@ -92,7 +96,7 @@ class Listings:
         if below:
             last = self._last_of(below)
             return _version(below[last], is_edited=self._has_changed_in(path, self._pushed_zxid(last)))
-        parent, name = _split(path)
+        parent, name = split(path)
         if self.mark(path) is not None and (header := self._listings[parent].header):
             is_edited = self._is_edited(parent, name)
             if path in self._listings:
@@ -103,7 +107,7 @@ class Listings:
     def last_zxids(self, top: str) -> tuple[int, int]:
         """Return the last write of a listing at or below `top`, and the last one by a push. A file has its parent's."""
         folders = [path for path in self._listings if is_within(path, top)]
-        if not folders and (parent := _split(top)[0]) in self._listings:
+        if not folders and (parent := split(top)[0]) in self._listings:
             folders = [parent]
         written = max((self._znodes[path][1].mzxid for path in folders), default=0)
         return written, max((self._pushed_zxid(path) or 0 for path in folders), default=0)
@@ -142,7 +146,7 @@ class Listings:
 
     @cached_property
     def _child_counts(self) -> Counter[str]:
-        return Counter(_split(path)[0] for path in self._znodes if path != "/")
+        return Counter(split(path)[0] for path in self._znodes if path != "/")
 
     def _has_edits(self, folder: str) -> bool:
         if folder not in self._edits_by_folder:
@@ -174,8 +178,3 @@ def _version(header: Header, *, is_edited: bool) -> PushedVersion | None:
 def is_path(text: str) -> bool:
     """Return whether a znode can have this path."""
     return not paths.invalid_reason(text.encode(errors="surrogatepass"))
-
-
-def _split(path: str) -> tuple[str, str]:
-    parent, _, name = path.rpartition("/")
-    return parent or "/", name

@@ -24,6 +24,8 @@ class Globs:
         self._parts = {pattern: _parts_of(pattern) for pattern in patterns}
 
     def __contains__(self, path: object) -> bool:
+        if not self._parts:  # Most pushes have no pattern, and ask several times for each file.
+            return False
         return isinstance(path, str) and any(self._matches(parts, path) for parts in self._parts.values())
 
     def unmatched(self, paths: Collection[str]) -> list[str]:

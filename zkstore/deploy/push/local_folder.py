@@ -3,6 +3,7 @@
 import os
 import stat
 from collections.abc import Container
+from io import FileIO
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -60,32 +61,40 @@ def _read(folder: Path, top: str, txn_bytes_max: int, excluded: Container[str]) 
     executables = set()
     left_out: set[str] = set()
     umask = _umask()
+    below_top = child_of(top, "")
     path_bytes = file_bytes = 0
     # Links in the path are resolved once, because `follow` may switch one meanwhile.
     has_link = any(map(file_status.is_symlink, (folder, *folder.parents)))
     folders = [(top, Path(os.path.realpath(folder, strict=True)) if has_link else folder)]
     while folders:
         parent, directory = folders.pop()
+        entries = {}
         with os.scandir(directory) as found:
-            entries = {name: entry for entry in found if (name := _name_of(entry)) != ".git"}
-        left_out.update(path for name in entries if (path := child_of(parent, name)) in excluded)
-        entries = {name: entry for name, entry in entries.items() if child_of(parent, name) not in left_out}
+            for entry in found:
+                name = _name_of(entry)
+                if name == ".git":
+                    continue
+                path = child_of(parent, name)
+                if path in excluded:
+                    left_out.add(path)
+                else:
+                    entries[name] = path, entry
         wanted[parent] = frozenset(entries)
-        for name, entry in sorted(entries.items()):
-            path = child_of(parent, name)
-            _require_valid_path(entry, path.removeprefix(child_of(top, "")))
+        for name, (path, entry) in sorted(entries.items()):
+            _require_valid_path(entry, name, path.removeprefix(below_top))
             path_bytes += len(path)
-            mode = entry.stat(follow_symlinks=False).st_mode
-            needed = stat.S_IXOTH if entry.is_dir(follow_symlinks=False) else stat.S_IROTH
-            if parent in closed or not (mode | umask) & needed:
-                closed.add(path)
-            if entry.is_dir(follow_symlinks=False):
+            status = entry.stat(follow_symlinks=False)
+            if stat.S_ISDIR(status.st_mode):
+                needed = stat.S_IXOTH
                 folders.append((path, Path(entry)))
             else:
-                wanted[path] = _data_of(entry, txn_bytes_max)
-                file_bytes += len(wanted[path])
-                if mode & stat.S_IXUSR:
+                needed = stat.S_IROTH
+                wanted[path] = data = _data_of(entry, status, txn_bytes_max)
+                file_bytes += len(data)
+                if status.st_mode & stat.S_IXUSR:
                     executables.add(path)
+            if parent in closed or not (status.st_mode | umask) & needed:
+                closed.add(path)
             # Every push names all files in its txn.
             if path_bytes > txn_bytes_max or file_bytes > _TXNS_MAX * txn_bytes_max:
                 raise ConfigError(f"{folder} is far too large for one txn of {txn_bytes_max:,} bytes (--max-bytes)")
@@ -126,17 +135,19 @@ def _umask() -> int:
 
 
 def _name_of(entry: os.DirEntry[str]) -> str:
+    if entry.name.isascii():
+        return entry.name
     return os.fsencode(entry.name).decode(errors="surrogateescape")  # The locale must not decide a znode's name.
 
 
-def _require_valid_path(entry: os.DirEntry[str], relative: str) -> None:
+def _require_valid_path(entry: os.DirEntry[str], name: str, relative: str) -> None:
     """Raise ConfigError unless both a server and a follower accept a file's path below the folder."""
-    name = os.fsencode(entry.name)
-    if paths.invalid_reason(b"/" + name):
+    encoded = name.encode(errors="surrogateescape")
+    if paths.invalid_reason(b"/" + encoded):
         raise ConfigError(
             f"{entry.path!r} is no valid name for a znode; rename it, in UTF-8 without control characters or emoji"
         )
-    if len(name) > NAME_BYTES_MAX or len(relative.encode()) > PATH_BYTES_MAX:
+    if len(encoded) > NAME_BYTES_MAX or len(relative.encode()) > PATH_BYTES_MAX:
         raise ConfigError(
             f"{entry.path} is too long for `zkstore follow`, which takes {NAME_BYTES_MAX} bytes in a name, and"
             f" {PATH_BYTES_MAX:,} in a path below the folder; rename or move it"
@@ -149,14 +160,16 @@ def _advice_on(link: Path) -> str:
     return "push a copy from `cp -rL`, or leave the link out with --exclude"
 
 
-def _data_of(entry: os.DirEntry[str], bytes_max: int) -> bytes:
-    if entry.is_symlink():
+def _data_of(entry: os.DirEntry[str], status: os.stat_result, bytes_max: int) -> bytes:
+    if stat.S_ISLNK(status.st_mode):
         raise ConfigError(f"{entry.path} is a link, which push does not follow; {_advice_on(Path(entry))}")
-    if not entry.is_file():
+    if not stat.S_ISREG(status.st_mode):
         raise ConfigError(f"{entry.path} is a socket, a pipe or a device; move it out of the folder")
-    if (size := entry.stat().st_size) > bytes_max:
-        raise ConfigError(f"{entry.path} has {size:,} bytes, and one txn may have {bytes_max:,} (--max-bytes)")
-    with open(entry, "rb", buffering=0) as file:  # noqa: PTH123  # A Path for each file would double the time.
+    if (size := status.st_size) > bytes_max:
+        raise ConfigError(
+            f"{entry.path} has {size:,} bytes, and one txn may have {bytes_max:,} (--max-bytes)"
+        )
+    with FileIO(entry.path) as file:  # A Path for each file would double the time.
         data = file.read()
     if listing.is_listing(data):
         raise ConfigError(f"{entry.path} would be taken for a folder's listing; change its first line")

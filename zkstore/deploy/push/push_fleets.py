@@ -19,7 +19,7 @@ class PushFleets:
 
     def __init__(self, tree: PushedTree, group: str | None, wait: int | None) -> None:
         self._top = tree.top
-        self._stored = Fleets(tree.above | tree.znodes, tree.stale)
+        self._stored = Fleets(tree.above | tree.folders, tree.stale)
         self._stale = frozenset(tree.stale)
         self.remembered = self._stored.at(tree.top)
         self.asked = self._asked(group, wait)

@@ -9,17 +9,15 @@ from collections import defaultdict
 from collections.abc import Container, Mapping
 from dataclasses import dataclass, field
 from enum import Enum
-from functools import cached_property
 from typing import Final, NamedTuple
 
 from zkstore.client.recipes.mirror_copy import Znode
 from zkstore.deploy.formats import listing
 from zkstore.deploy.formats.listing import Header
-from zkstore.deploy.formats.pushed_versions import Listings
 from zkstore.deploy.formats.trials import Change
 from zkstore.deploy.push.push_fleets import PushFleets
-from zkstore.deploy.push.pushed_tree import PushedTree, name_of
-from zkstore.model.text_paths import ancestors, child_of, parent_of
+from zkstore.deploy.push.pushed_tree import PushedTree
+from zkstore.model.text_paths import ancestors, child_of, parent_of, split
 
 Content = bytes | frozenset[str]
 """A file's bytes, or the names in a folder."""
@@ -291,18 +289,21 @@ class _Planner:
     # --- files ------------------------------------------------------------------------------------
 
     def _push_file(self, path: str, data: bytes) -> None:
-        old, mark = self._tree.znodes.get(path), self._tree.mark(path)
+        old = self._tree.znodes.get(path)
         if old is not None and self._is_folder(path):
             self._plan.refusals.append(f"{path} is a folder on the server, but a file here; delete the folder first")
             return
         is_shared = path in self._choices.shared
-        self._list(path, listing.digest_mark(data) if is_shared else listing.NO_MARK)
+        parent, name = split(path)
+        folder = self._folders[parent]
+        folder.marks[name] = listing.digest_mark(data) if is_shared else listing.NO_MARK
         if old is not None and (old.data or b"") == data:
             if not is_shared:  # A digest claims nothing, so a busy program need not make this push start again.
                 self._plan.steps.append(Operation(Verb.CHECK, path, old))
-                self._folders[parent_of(path)].claims_a_file |= not self._tree.is_pushed(path)
+                folder.claims_a_file |= not self._tree.is_pushed(path)
             return
 
+        mark = self._tree.mark(path)
         is_changed_there = mark is not None if old is None else not self._tree.is_pushed(path)
         has_digest = mark is not None and listing.is_digest(mark)
         may_merge = not has_digest or mark == listing.digest_mark(data)
@@ -326,7 +327,7 @@ class _Planner:
 
     def _is_folder(self, path: str) -> bool:
         """Return whether a znode cannot be a file. A program's lock on it does not make it a folder."""
-        if listing.is_listing(self._tree.znodes[path].data):
+        if path in self._tree.folders:
             return True
         children = self._tree.children(path)
         return bool(children) and self._tree.mark(path) is None and not all(map(self._is_ephemeral, children))
@@ -345,7 +346,8 @@ class _Planner:
 
     def _list(self, path: str, mark: str) -> None:
         if path != self._tree.top:
-            self._folders[parent_of(path)].marks[name_of(path)] = mark
+            parent, name = split(path)
+            self._folders[parent].marks[name] = mark
 
     def _update_folder(self, path: str, *, keeps_files: bool = False) -> None:
         old, folder, found = self._tree.znodes[path], self._folders[path], self._tree.listing(path)
@@ -388,12 +390,8 @@ class _Planner:
 
     def _last_stamp(self, path: str) -> Stamp:
         """A folder's hosts try no push that leaves its files alone. To them, a new time would make an edit final."""
-        last = self._listings.version_at(path)
+        last = self._tree.versions.version_at(path)
         return self._stamp if last is None else self._stamp._replace(time_ms=last.time_ms)
-
-    @cached_property
-    def _listings(self) -> Listings:
-        return Listings(self._tree.znodes)
 
     def _listing_of(self, path: str, marks: Mapping[str, str], stamp: Stamp) -> bytes | None:
         if not self._choices.has_listings:

@@ -15,7 +15,7 @@ from zkstore.client.retrying import TRANSIENT_ERRORS
 from zkstore.client.transaction import Transaction, request_bytes
 from zkstore.deploy.formats import listing
 from zkstore.deploy.formats.fleets import Fleet
-from zkstore.deploy.formats.pushed_versions import Listings, PushedVersion
+from zkstore.deploy.formats.pushed_versions import PushedVersion
 from zkstore.deploy.formats.report_table import Subtree
 from zkstore.deploy.formats.trials import Change
 from zkstore.deploy.push import push_acls, push_plan, push_txn, stale_groups, tree_reading
@@ -61,7 +61,7 @@ class Prepared(NamedTuple):
     @property
     def replaced(self) -> PushedVersion | None:
         """The last push before this one."""
-        return Listings(self.tree.znodes).version_at(self.tree.top)
+        return self.tree.last_push
 
 
 type Guard = Callable[[Prepared], Awaitable[None]]
@@ -225,8 +225,7 @@ async def _plan_without_stale_groups(client: Client, push: Push, tree: PushedTre
 
 def _plan(push: Push, tree: PushedTree) -> Plan:
     plan = push_plan.plan(push.wanted, tree, push.choices, push.stamp)
-    last = Listings(tree.znodes).version_at(push.top)
-    if push_plan.changes_of(push.wanted, tree, plan) or last is None:
+    if push_plan.changes_of(push.wanted, tree, plan) or (last := tree.last_push) is None:
         return plan
     # The files remain those of the last push, so a write of listings alone keeps its name, unless it is given one.
     stamp = push.stamp._replace(label=push.stamp.label or last.label)

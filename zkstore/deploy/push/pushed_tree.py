@@ -1,16 +1,14 @@
 """The znodes of a pushed subtree as they were read, and what their listings say of each. It does no I/O."""
 
 from collections import defaultdict
+from functools import cached_property
 
 from zkstore.client.recipes.mirror_copy import Znode
 from zkstore.deploy.formats import listing
 from zkstore.deploy.formats.fleets import Fleet
 from zkstore.deploy.formats.listing import Listing
-from zkstore.model.text_paths import parent_of
-
-
-def name_of(path: str) -> str:
-    return path.rpartition("/")[2]
+from zkstore.deploy.formats.pushed_versions import Listings, PushedVersion
+from zkstore.model.text_paths import parent_of, split
 
 
 class PushedTree:
@@ -18,6 +16,7 @@ class PushedTree:
 
     Attributes:
         znodes: those that were read, parents first.
+        folders: those of them that hold a listing.
         above: the readable ones above the top.
         unreadable: the paths of those that the user may not read.
         opened: the paths of those whose children were read.
@@ -28,6 +27,7 @@ class PushedTree:
         """Without `has_listings`, no name counts as listed."""
         self.top = top
         self.znodes: dict[str, Znode] = {}
+        self.folders: dict[str, Znode] = {}
         self.above: dict[str, Znode] = {}
         self.unreadable: set[str] = set()
         self.opened: list[str] = []
@@ -42,6 +42,8 @@ class PushedTree:
             self.unreadable.add(path)
         else:
             self.znodes[path] = znode
+            if listing.is_listing(znode.data):
+                self.folders[path] = znode
         if path != self.top:
             self._children[parent_of(path)].append(path)
 
@@ -56,19 +58,30 @@ class PushedTree:
             self._listings[path] = listing.parse_to_rewrite(path, znode.data) if znode and self.has_listings else None
         return self._listings[path]
 
+    @cached_property
+    def versions(self) -> Listings:
+        """Tells which push each part comes from. All znodes must have been added."""
+        return Listings(self.znodes)
+
+    @cached_property
+    def last_push(self) -> PushedVersion | None:
+        return self.versions.version_at(self.top)
+
     def mark(self, path: str) -> str | None:
         """Return a znode's mark in its parent's listing, or None if it is not listed."""
-        found = None if path == self.top else self.listing(parent_of(path))
-        return None if found is None else found.marks.get(name_of(path))
+        parent, name = split(path)
+        if path == self.top or (found := self.listing(parent)) is None:
+            return None
+        return found.marks.get(name)
 
     def is_listed_file(self, path: str) -> bool:
         return listing.is_listed_file(self.mark(path), self.znodes[path].data)
 
     def is_pushed(self, path: str) -> bool:
         """Return whether a file has the value that a push gave it."""
-        parent = parent_of(path)
+        parent, name = split(path)
         found = self.listing(parent)
-        return found is not None and found.is_pushed(name_of(path), *self.znodes[path], self.znodes[parent].stat)
+        return found is not None and found.is_pushed(name, *self.znodes[path], self.znodes[parent].stat)
 
     def is_put_back(self, folder: str) -> bool:
         """Return whether a folder has a listing that something other than a push has written."""

@@ -11,7 +11,7 @@ from zkstore.client.client import Client
 from zkstore.deploy.formats.fleets import Fleet
 from zkstore.deploy.push.push_fleets import PushFleets
 from zkstore.errors import NoAuthError
-from zkstore.model.text_paths import is_within
+from zkstore.model.text_paths import overlap
 
 
 async def find(client: Client, top: str, fleets: PushFleets, changed: Iterable[str]) -> set[Fleet]:
@@ -41,5 +41,5 @@ async def _is_stale(client: Client, fleet: Fleet, top_group: str) -> bool:
 async def _may_have_host(client: Client, group: str, path: str) -> bool:
     async with report_reading.watch_group(client, group) as live:
         followed = {each.path for each in live.targets.values()}
-        has_host = any(is_within(each, path) or is_within(path, each) for each in followed)
+        has_host = any(overlap(each, path) for each in followed)
         return has_host or bool(live.now.unreadable_count())

@@ -39,7 +39,7 @@ from zkstore.deploy.push.push_txn import Pusher
 from zkstore.deploy.trial import earlier_pushes, trial_plan
 from zkstore.deploy.trial.trial_plan import AT_ONCE, Ask, Commit, Counts, Rounds, Stop, Wait
 from zkstore.deploy.trial.trial_znodes import ENDED, StoppedError, TrialZnodes
-from zkstore.model.text_paths import is_within
+from zkstore.model.text_paths import is_within, overlap
 
 _QUIET_WAIT_S: Final = 2.0  # A follower that was started with the push needs about this long to report.
 _TURNS_IN_TXN_MAX: Final = 500
@@ -88,7 +88,7 @@ async def may_be_run(client: Client, push: Push) -> bool:
         if await client.exists(push.top):
             return True
         async with report_reading.watch_group(client, chroot.to_user(push.stamp.group.encode())) as live:
-            is_run = any(each.runs and trial_plan.overlap(each.path, top) for each in live.targets.values())
+            is_run = any(each.runs and overlap(each.path, top) for each in live.targets.values())
             return is_run or bool(live.now.unreadable_count())
     except errors.NoAuthError:
         return True

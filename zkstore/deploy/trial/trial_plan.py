@@ -22,7 +22,7 @@ from typing import Final, NamedTuple
 from zkstore.deploy.formats import reports
 from zkstore.deploy.formats.reports import Answer, Kind, Report, Verdict
 from zkstore.deploy.formats.trials import TrialStep
-from zkstore.model.text_paths import ancestors, is_within
+from zkstore.model.text_paths import ancestors, is_within, overlap
 
 type Targets = Mapping[str, Report]
 """The present reports of a group, by their ids. One without an id has some other unique key."""
@@ -63,10 +63,6 @@ class Shortage(NamedTuple):
     path: str
     present: int
     needed: int
-
-
-def overlap(one: str, other: str) -> bool:
-    return is_within(one, other) or is_within(other, one)
 
 
 def head_count(targets: Iterable[Report], path: str) -> int:
