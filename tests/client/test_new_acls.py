@@ -1,13 +1,15 @@
 """The ACL of a znode that `put` or `push` creates, on a server with inheritAcl."""
 
 import shlex
+from types import SimpleNamespace
 
 import pytest
 
 from tests.web.in_process import live_web_ui
 from zkstore.cli.shell.syntax import parse_acl
-from zkstore.client import CREATOR_ACL, connect, digest_acl
-from zkstore.client.new_acls import AclNeededError, acl_of_value, missing_parents
+from zkstore.client import CREATOR_ACL, connect, digest_acl, extensions
+from zkstore.client.new_acls import AclNeededError, acl_of_value, exactly, missing_parents
+from zkstore.client.operations import Operations
 from zkstore.model.acl import ALL, CREATE, OPEN_ACL, READ, READ_ACL, Acl
 from zkstore.model.roles import ROLES_ACL
 
@@ -134,3 +136,44 @@ async def test_missing_parents_end_at_the_first_that_exists_even_if_it_is_closed
     await client.create("/shop", acl=OTHER)
     assert await missing_parents(client, "/shop/a/b/c") == ["/shop/a", "/shop/a/b"]
     assert await missing_parents(client, "/new") == []
+
+
+async def create_many(client, parent, acl):
+    await client.create(parent, acl=acl)
+    async with client.transaction() as transaction:
+        for number in range(1200):
+            transaction.create(f"{parent}/{number}", acl=acl)
+
+
+@pytest.mark.parametrize("acl", [OPEN_ACL, OWN + OTHER, OWN_HIDDEN])
+async def test_the_server_compares_many_siblings_in_one_request(live, client, acl, monkeypatch):
+    await create_many(client, "/shop", acl)
+    await client.create("/shop/reordered", acl=exactly(acl[::-1]))
+    monkeypatch.delattr(Operations, "_get_each_acl")
+    await client.create("/shop/new", acl=await acl_of_value(client, "/shop"))
+    assert live.stored_acl("/shop/new") == acl
+
+
+@pytest.mark.parametrize("odd", [OTHER, OWN + NETWORK, OWN_HIDDEN])
+async def test_one_odd_sibling_among_many_is_named(client, odd):
+    await create_many(client, "/shop", OWN)
+    await client.set_acl("/shop/1100", odd)
+    with pytest.raises(AclNeededError, match="/shop/1100 has another ACL than /shop"):
+        await acl_of_value(client, "/shop")
+
+
+async def test_the_comparison_tells_nothing_that_get_acl_hides(client):
+    await create_many(client, "/shop", OWN_HIDDEN + digest_acl("ops", "one", "r"))
+    await client.create("/shop/guess", acl=OWN_HIDDEN + digest_acl("ops", "two", "r"))
+    await client.create("/closed", acl=digest_acl("deploy", "pw", "a"))
+    answers = [await extensions.have_parents_acl(client._sender, path) for path in (b"/shop", b"/closed", b"/missing")]
+    assert answers == [True, False, False]
+
+
+async def test_a_server_without_the_comparison_is_asked_for_each_sibling(client, monkeypatch):
+    monkeypatch.setattr(extensions, "acl_comparison", SimpleNamespace(PREFIX=b"/zookeeper/./unknown"))
+    await create_many(client, "/shop", OWN)
+    assert await acl_of_value(client, "/shop") == OWN
+    await client.set_acl("/shop/7", OTHER)
+    with pytest.raises(AclNeededError, match="/shop/7 has another ACL"):
+        await acl_of_value(client, "/shop")

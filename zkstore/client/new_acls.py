@@ -19,6 +19,7 @@ from zkstore.model.identity_names import shown_id
 from zkstore.model.paths import ROOT
 from zkstore.model.public import opens, public_perms
 from zkstore.model.text_paths import child_of, parent_of
+lazy from zkstore.client import extensions
 
 UNREADABLE: Final = (Acl(0, "digest", "unknown:x"),)
 """Stands for an ACL that the user may not read. It is closed, and hidden."""
@@ -112,20 +113,30 @@ async def acl_of_value(
     if given:
         return exactly(given)
     try:
-        acl, _ = await client.get_acl(parent)
+        acl, stat = await client.get_acl(parent)
         if opens(acls.OPEN_ACL, acl) == acls.WRITE:
             reason = f"with the ACL of {parent}, everybody could read it"
             raise AclNeededError(parent, reason, await _advised(client, acl))
-        names = await client.children(parent)
+        siblings = await _siblings_to_compare(client, parent, stat.num_children)
     except NoAuthError:
         raise AclNeededError(parent, f"you may not read {parent}") from None
 
-    # The children of the server's own root belong to unrelated programs, and say nothing about a new one.
-    siblings = [] if client._chroot.to_server(parent) == ROOT else [child_of(parent, name) for name in names]
-    for path, other in (await acls_of(client, sorted({*siblings, *deleted}))).items():
-        if set(other) != set(acl):
-            raise AclNeededError(parent, f"{path} has another ACL than {parent}", await _advised(client, acl))
+    for batch in in_batches(sorted({*siblings, *deleted}), len, _READS_IN_FLIGHT_MAX):
+        for path, other in (await acls_of(client, batch)).items():
+            if set(other) != set(acl):
+                raise AclNeededError(parent, f"{path} has another ACL than {parent}", await _advised(client, acl))
     return await acl_below(client, parent)
+
+
+async def _siblings_to_compare(client: Operations, parent: str, count: int) -> list[str]:
+    """Return the children of `parent`, unless the server says that they all have its ACL. Raises NoAuthError."""
+    server_path = client._chroot.to_server(parent)
+    if count > _READS_IN_FLIGHT_MAX and await extensions.have_parents_acl(client._sender, server_path):
+        return []
+    names = await client.children(parent)
+    if server_path == ROOT:  # Its children belong to unrelated programs, and say nothing about a new one.
+        return []
+    return [child_of(parent, name) for name in names]
 
 
 async def _advised(client: Operations, of_parent: tuple[Acl, ...]) -> tuple[Acl, ...]:

@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 
 import trio
 
-from zkstore.client import internals
+from zkstore.client import extensions, internals
 from zkstore.client.client import Client
 from zkstore.client.recipes.mirror import Changes, Mirror
 from zkstore.client.recipes.mirror_copy import Change, ChangeKind, Znode
@@ -129,8 +129,7 @@ class LastingWatch:
     # --- by a mirror ------------------------------------------------------------------------------
 
     async def _suits_mirror(self) -> bool:
-        detection = PathWatchRequest(wire.DETECTION_PATH, watch=False).encode()
-        if (await internals.sender_of(self._client).request(Opcode.EXISTS, detection)).code:
+        if not await extensions.has_mirrors(internals.sender_of(self._client)):
             return False
         try:
             stat = await self._client.exists(self._top)

@@ -166,9 +166,7 @@ def _data_of(entry: os.DirEntry[str], status: os.stat_result, bytes_max: int) ->
     if not stat.S_ISREG(status.st_mode):
         raise ConfigError(f"{entry.path} is a socket, a pipe or a device; move it out of the folder")
     if (size := status.st_size) > bytes_max:
-        raise ConfigError(
-            f"{entry.path} has {size:,} bytes, and one txn may have {bytes_max:,} (--max-bytes)"
-        )
+        raise ConfigError(f"{entry.path} has {size:,} bytes, and one txn may have {bytes_max:,} (--max-bytes)")
     with FileIO(entry.path) as file:  # A Path for each file would double the time.
         data = file.read()
     if listing.is_listing(data):

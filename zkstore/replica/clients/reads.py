@@ -34,7 +34,7 @@ from zkstore.model.record import image_end, stat_bytes_of
 from zkstore.model.stat import STAT_BYTES
 from zkstore.model.watches import RECURSIVE_WATCH_BYTES, WATCH_BYTES
 from zkstore.native import compiled, i64, use_compiled
-from zkstore.protocol import jute
+from zkstore.protocol import acl_comparison, jute
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.mirror import DETECTION_PATH, MIRROR
 from zkstore.protocol.multi import TERMINATOR, Op, decode_ops, encode_error, encode_result
@@ -42,7 +42,7 @@ from zkstore.protocol.opcodes import AddWatchMode, Opcode
 from zkstore.protocol.records import AddWatchRequest, PathRequest, RemoveWatchesRequest, SetWatches, SetWatches2
 from zkstore.protocol.responses import ClientInfo, WhoAmIResponse
 from zkstore.replica import children_cache
-from zkstore.replica.clients import descendants, events, restored_watches
+from zkstore.replica.clients import descendants, events, restored_watches, shown_acls
 from zkstore.replica.clients.frozen_reads import FrozenRead
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.keeper_features import KEEPER_ZNODES
@@ -195,11 +195,9 @@ def get_acl(replica: ReplicaState, connection: ClientConnection, body: Reader) -
     record = replica.tree.records.get(path)
     if record is None:
         raise NoNodeError(path)
-    acl = replica.tree.acl(path)
-    if not replica.allows(acl, acls.READ | acls.ADMIN, connection.identities):
+    acl = shown_acls.shown(replica, connection, replica.tree.acl(path))
+    if acl is None:
         raise NoAuthError(path)
-    if not replica.allows(acl, acls.ADMIN, connection.identities):
-        acl = acls.redact(acl)
     reply = jute.acl(acl) + stat_bytes_of(record)
     check_reply_size(replica, path, len(reply))
     return reply
@@ -212,9 +210,11 @@ def sync(replica: ReplicaState, connection: ClientConnection, body: Reader) -> b
     return jute.buffer(PathRequest.decode(body).path)
 
 
-def get_all_children_number(replica: ReplicaState, connection: ClientConnection, body: Reader) -> bytes | FrozenRead:
+def get_all_children_number(replica: ReplicaState, connection: ClientConnection, body: Reader) -> Response:
     """Serve getAllChildrenNumber."""
     path = requested_path(PathRequest.decode(body).path)
+    if path.startswith(acl_comparison.PREFIX):
+        return shown_acls.compare_children(replica, connection, path.removeprefix(acl_comparison.PREFIX))
     if readable_record(replica, connection, path) is None:
         raise NoNodeError(path)
     return descendants.count(replica, connection, path)
