@@ -14,6 +14,7 @@ from enum import Enum
 from typing import Final, NamedTuple
 
 from zkstore.errors import StorageError
+from zkstore.model import acl_marks
 from zkstore.model import record as records_
 from zkstore.model.acl import OPEN_ACL, Acl, redact
 from zkstore.model.forgetting import AMBIGUOUS_PLACEHOLDER, is_placeholder
@@ -119,9 +120,13 @@ def plan(changes: Iterable[RecordChange], *, checks_versions: bool = True, spare
     """Plan the steps for `changes`, which lists parents first. The order is deletes, creates, data, ACLs, counters.
 
     Ephemerals belong to their sessions, so they are left alone, and the ancestors of a live one are not deleted. Pass
-    `spares_ephemerals=False` only if the user has asked to change a whole subtree, as in a recursive delete.
+    `spares_ephemerals=False` only if the user has asked to change a whole subtree, as in a recursive delete. That
+    also lets the plan remove the marks of secrets.
     """
-    draft = _without_ephemerals(changes) if spares_ephemerals else Plan(list(changes), [])
+    if spares_ephemerals:
+        draft = _without_ephemerals(map(_with_live_marks, changes))
+    else:
+        draft = Plan(list(changes), [])
     draft = _without_forgotten_values(draft)
     draft = draft._replace(changes=list(map(_with_live_fleet, draft.changes)))
     created_counts = Counter(
@@ -133,6 +138,20 @@ def plan(changes: Iterable[RecordChange], *, checks_versions: bool = True, spare
             steps[step.verb].append(step if checks_versions or step.version is None else step._replace(version=None))
     steps[StepVerb.DELETE].sort(key=lambda step: step.path, reverse=True)
     return draft._replace(steps=[step for each in steps.values() for step in each])
+
+
+def _with_live_marks(change: RecordChange) -> RecordChange:
+    """Keep a secret's marks. Its old ACL may be its parent's today, and the next grant there would open it."""
+    _, current, wanted = change
+    if current is None or wanted is None:
+        return change
+    live_acl, old_acl = acl_of(current), acl_of(wanted)
+    if live_acl == old_acl:
+        return change
+    lost = [entry for entry in live_acl if acl_marks.is_of_secret(entry) and entry not in old_acl]
+    if not lost:
+        return change
+    return change._replace(wanted=with_content(wanted, data_of(wanted), (*old_acl, *lost)))
 
 
 def _with_live_fleet(change: RecordChange) -> RecordChange:

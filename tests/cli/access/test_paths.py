@@ -11,6 +11,7 @@ from zkstore.testing.proxy import Proxy
 TEAM = "role:shop:cdrwa"
 GRANT = ("/shop", "--grant", "ip:10.0.0.1:r", "--apply")
 GRANTED = f"{TEAM},ip:10.0.0.1:r"
+UNFINISHED = f"{TEAM},ip:0.148.200.97:"
 
 
 def test_equal_acls_are_folded_and_the_readable_roles_are_expanded(team):
@@ -74,8 +75,9 @@ def test_an_interrupted_grant_is_finished_by_running_the_same_command(team, befo
 
     before_write["/shop/a"] = interrupt
     assert "run the same command again" in team.access("dev", *GRANT, code=130).err
-    assert [team.acl(path) for path in ("/shop", "/shop/a", "/shop/a/b")] == [TEAM, TEAM, GRANTED]
+    assert [team.acl(path) for path in ("/shop", "/shop/a", "/shop/a/b")] == [UNFINISHED, TEAM, GRANTED]
     assert team.json("dev", *GRANT)["changed"] == ["/shop", "/shop/a"]
+    assert team.acl("/shop") == GRANTED
 
 
 def test_a_grant_finds_a_child_that_was_created_meanwhile(team, before_write):
@@ -98,7 +100,7 @@ def test_a_znode_that_is_closed_during_a_grant_stays_closed(team, before_write):
     before_write["/shop/a"] = lambda: team.root.set_acl("/shop/a", parse_acl("role:shop:ra"))
     assert "/shop/a: somebody has changed its ACL meanwhile" in team.access("dev", *GRANT, code=1).err
     # The child had its grant before its parent was closed.
-    assert [team.acl(path) for path in ("/shop", "/shop/a", "/shop/a/b")] == [TEAM, "role:shop:ra", GRANTED]
+    assert [team.acl(path) for path in ("/shop", "/shop/a", "/shop/a/b")] == [UNFINISHED, "role:shop:ra", GRANTED]
 
 
 def test_a_grant_fails_if_its_path_changes_before_it_has_a_plan(team, monkeypatch):

@@ -5,7 +5,8 @@ import re
 
 import pytest
 
-from tests.cli.access.conftest import who
+from tests.cli.access.conftest import credential, who
+from zkstore.cli.main import main
 from zkstore.cli.shell.syntax import parse_acl
 from zkstore.control.access.rules import rights_in
 from zkstore.model.text_paths import is_within, parent_of
@@ -22,7 +23,7 @@ def test_a_secret_stays_closed_when_its_parents_readers_are_replaced(team):
     team.access("dev", "/shop", "--grant", "role:apps:r", "--apply")
     team.access("dev", "/shop/db/key", "--revoke", "role:apps", "--apply")
 
-    assert "role:apps had fewer rights on /shop/db/key than" in team.access("dev", "/shop", "--revoke", "role:apps").out
+    assert "mark    /shop/db/key, which later grants" in team.access("dev", "/shop", "--revoke", "role:apps").out
     assert team.acl("/shop/db/key") == TEAM
     team.access("dev", "/shop", "--revoke", "role:apps", "--apply")
     team.access("dev", "/shop", "--revoke", "world:anyone", "--apply")
@@ -118,6 +119,83 @@ def test_a_repeat_of_an_interrupted_revoke_gives_a_folder_the_mark_of_its_childr
     team.access("lead", "/shop", "--revoke", "digest:gone", "--apply", code=130)
     team.access("lead", "/shop", "--revoke", "digest:gone", "--apply")
     assert MARKED.fullmatch(team.acl("/shop/keys")) and team.acl("/shop/keys/a") == team.acl("/shop/keys")
+
+
+def interrupt_a_grant(team, before_write, grant):
+    """Let only the two leaves get a grant."""
+
+    def interrupt():
+        raise KeyboardInterrupt
+
+    for path in ("/shop/a", "/shop/a/b", "/shop/a/b/c", "/shop/d"):
+        team.root.create(path)
+    before_write["/shop/a/b"] = interrupt
+    team.access("lead", "/shop", "--grant", grant, "--apply", code=130)
+    assert team.acl("/shop/d") == team.acl("/shop/a/b/c") != team.acl("/shop/a")
+
+
+def rights_of_all(team):
+    paths = ("/shop", "/shop/a", "/shop/a/b", "/shop/a/b/c", "/shop/d")
+    return {frozenset(team.acl(path).split(",")) for path in paths}
+
+
+@pytest.mark.parametrize(
+    ("words", "left"),
+    [
+        ("--grant digest:web:r", ["digest:web:r"]),
+        ("--grant digest:web:w", ["digest:web:w"]),
+        ("--revoke digest:web", []),
+    ],
+)
+def test_what_an_interrupted_grant_has_finished_is_taken_for_no_secret(team, before_write, words, left):
+    team.root.set_acl("/shop", parse_acl(f"{TEAM},{who('web')}:rw"))
+    interrupt_a_grant(team, before_write, "digest:web:r")
+    assert "a grant that is still running, or must be run again" in team.access("lead", "/shop").out
+    team.access("lead", "/shop", *words.split(), "--apply")
+    assert rights_of_all(team) == {frozenset([TEAM, *left])}
+
+
+def test_a_grant_that_overtakes_an_unfinished_one_misses_no_znode(team, before_write):
+    interrupt_a_grant(team, before_write, f"{who('bob')}:r")
+    assert not team.json("dev", "/shop", "--grant", f"{who('eve')}:r", "--apply")["skipped"]
+    team.access("lead", "/shop", "--grant", f"{who('bob')}:r", "--apply")
+    assert rights_of_all(team) == {frozenset([TEAM, "digest:bob:r", "digest:eve:r"])}
+
+
+def test_an_unfinished_grant_opens_no_secret_to_the_next(team, before_write):
+    team.create("/shop/bobs", f"{TEAM},{who('bob')}:r")
+    team.create("/shop/bobs/key", TEAM)
+    team.create("/shop/pay", f"{TEAM},{who('bob')}:rw")
+    interrupt_a_grant(team, before_write, f"{who('bob')}:r")
+    skipped = team.json("dev", "/shop", "--grant", f"{who('eve')}:r", "--apply")["skipped"]
+    assert list(skipped) == ["/shop/bobs/key", "/shop/pay"]
+
+
+def test_a_child_that_inherits_the_mark_of_an_unfinished_grant_loses_it(team, before_write):
+    for path in ("/shop/a", "/shop/b"):
+        team.create(path, TEAM)
+    before_write["/shop/a"] = lambda: team.root.create("/shop/new")
+    team.access("lead", "/shop", "--grant", f"{who('bob')}:r", "--apply")
+    assert team.acl("/shop/new") == team.acl("/shop") == f"{TEAM},digest:bob:r"
+
+
+def test_an_undo_keeps_the_mark_of_a_secret(team):
+    team.root.set_acl("/shop", parse_acl(f"{TEAM},{who('gone')}:r"))
+    team.create("/shop/key", TEAM, data=b"secret")
+    since = f"{team.root.exists('/shop/key').mzxid:#x}"
+    team.root.set("/shop/key", b"typo")
+    team.access("lead", "/shop", "--revoke", "digest:gone", "--apply")
+    login = ["--server", team.server.address, "--auth", f"digest:{credential('super')}"]
+    assert main(["undo", "/shop/key", "--since", since, "--apply", *login]) == 0
+    assert team.root.get("/shop/key")[0] == b"secret"
+    assert MARKED.fullmatch(team.acl("/shop/key"))
+
+
+def test_a_znode_with_fewer_admins_needs_no_mark(team):
+    team.root.set_acl("/shop", parse_acl(f"{TEAM},{who('op')}:cdrwa,{who('web')}:rw"))
+    team.create("/shop/policy", f"role:shop:r,{who('op')}:cdrwa")
+    assert team.json("lead", "/shop", "--grant", "digest:web:r", "--apply")["marked"] == []
+    assert team.json("super", "/shop", "--revoke", "digest:web", "--apply")["marked"] == []
 
 
 def test_a_revoke_does_not_mark_a_znode_that_everybody_may_read(team):

@@ -6,11 +6,11 @@ from typing import Final, NamedTuple
 
 from zkstore.cli.common import screen, terminal
 from zkstore.cli.common.terminal import counted
-from zkstore.control.access import marks, passwords
+from zkstore.control.access import passwords
 from zkstore.control.access.names import DIGEST
 from zkstore.control.access.outcome import Outcome
-from zkstore.control.access.rules import Role, RoleState, rights_in
-from zkstore.model import roles
+from zkstore.control.access.rules import Rights, Role, RoleState, rights_in
+from zkstore.model import acl_marks, roles
 from zkstore.model.acl import ADMIN, ROLE, Acl, Identity, perm_letters
 from zkstore.model.escaping import escape_line
 from zkstore.model.identity_names import identity_text
@@ -21,8 +21,6 @@ _ROLE_STATES: Final = {
     RoleState.UNREADABLE: "you may not see its members",
     RoleState.MISSING: "there is no such role, so it admits nobody",
 }
-
-type Rights = frozendict[Identity, int]
 
 
 class Change(NamedTuple):
@@ -119,6 +117,7 @@ def _lines(result: Result) -> Iterator[str]:
     if change.is_on_path and not result.is_applied:
         yield from (f"change  {path}" for path in outcome.changed)
     yield from (f"skip    {path} and all below it: {reason}" for path, reason in sorted(outcome.skipped.items()))
+    yield from (f"mark    {folded}, which later grants from above will skip" for folded in _folded(outcome.marked))
     if outcome.is_created:
         yield f"{'created' if result.is_applied else 'would create'} {result.target}"
         yield from (f"the ACL of {path} names it already" for path in outcome.named_by)
@@ -158,8 +157,10 @@ def _overview(outcome: Outcome) -> Iterator[str]:
 
 
 def _entry_row(identity: Identity, perms: int) -> tuple[str, str]:
-    if marks.is_mark(identity, perms):
+    if acl_marks.is_of_secret(Acl(perms, *identity)):
         return "-", f"{_described(identity)} (a mark, which keeps grants from above out)"
+    if acl_marks.is_of_grant(Acl(perms, *identity)):
+        return "-", f"{_described(identity)} (the mark of a grant that is still running, or must be run again)"
     return perm_letters(perms) or "-", _described(identity)
 
 
@@ -206,6 +207,7 @@ def _value(result: Result) -> dict[str, object]:
             "is_applied": result.is_applied,
             "changed": outcome.changed,
             "skipped": dict(sorted(outcome.skipped.items())),
+            "marked": outcome.marked,
             "is_created": outcome.is_created,
             "named_by": outcome.named_by,
             "password_file": change.file,

@@ -3,23 +3,16 @@
 A znode is protected if it gives WHO less than its parent does, and a grant skips it because its ACL differs. If the
 parent loses WHO's letters, that difference would go. So the znode first gets a mark: an entry that grants nothing.
 
-Each protected znode has a mark of its own, so that a secret still differs from a marked folder around it. A mark is an
-address in 0.0.0.0/8, because no client comes from there, and every server accepts an `ip` entry.
+Each protected znode has a mark of its own, so that a secret still differs from a marked folder around it.
 """
 
 from collections.abc import Mapping
 from functools import cache
-from ipaddress import IPv4Address
-from zlib import crc32
 
 from zkstore.control.access.rules import ANYBODY, perms_of, rights_in, without
+from zkstore.model import acl_marks
 from zkstore.model.acl import ADMIN, Acl, Identity
 from zkstore.model.text_paths import parent_of
-
-
-def is_mark(identity: Identity, perms: int) -> bool:
-    """Return whether an entry of an ACL is a mark."""
-    return not perms and identity.scheme == "ip" and identity.id.startswith("0.")
 
 
 def needed(
@@ -31,13 +24,17 @@ def needed(
     """
     rights = cache(rights_in)
     is_protected = cache(_is_protected)
+    distinct = set(acls.values())
+    unfinished = {entry for acl in distinct for entry in acl if acl_marks.is_of_grant_to(entry, who)}
+    # These differ from their parents only because a grant has not got that far.
+    ahead = {acl for acl in distinct if acl_marks.of_grant(Acl(perms_of(who, acl), *who)) in unfinished}
     marks: dict[str, Acl] = {}
     for path in sorted(acls):
         parent = parent_of(path)
         if path == "/" or parent not in acls:
             continue
-        if is_protected(who, losses.get(parent, 0), acls[path], acls[parent]):
-            marks[path] = _mark_of(path, czxids[path])
+        if acls[path] not in ahead and is_protected(who, losses.get(parent, 0), acls[path], acls[parent]):
+            marks[path] = acl_marks.of_secret(path, czxids[path])
         elif parent in marks and rights(acls[path]) == rights(acls[parent]):
             marks[path] = marks[parent]
     return marks
@@ -50,16 +47,9 @@ def _is_protected(who: Identity, lost: int, acl: tuple[Acl, ...], parent_acl: tu
         return False
     if perms_of(ANYBODY, parents_others) & ~public:  # It is marked when the parent loses these public rights.
         return False
-    # A znode that others manage, such as another team's or a host's report, differs by its admins.
-    admins, parents_admins = _admins(others), _admins(parents_others)
-    return admins == parents_admins or not admins.isdisjoint(parents_admins)
+    # A znode that lacks an admin of its parent, such as another team's or a host's report, still differs by that.
+    return _admins(others) >= _admins(parents_others)
 
 
 def _admins(acl: tuple[Acl, ...]) -> set[Identity]:
     return {identity for identity, perms in rights_in(acl).items() if perms & ADMIN}
-
-
-def _mark_of(path: str, czxid: int) -> Acl:
-    """A repeat of an interrupted command must find the same mark. One txn can create a znode and its parent."""
-    checksum = crc32(f"{czxid} {path}".encode())
-    return Acl(0, "ip", str(IPv4Address(checksum >> 8)))

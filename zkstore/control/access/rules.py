@@ -11,17 +11,17 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 from enum import StrEnum
-from functools import cached_property
+from functools import lru_cache
 from typing import Final, NamedTuple
 
 from zkstore import limits
 from zkstore.control.access.names import DIGEST, is_named_by, lacks_hash
 from zkstore.errors import ClientError
 from zkstore.model import acl as acls
+from zkstore.model import acl_marks
 from zkstore.model import roles as role_acls
 from zkstore.model.acl import ADMIN, ALL, OPEN_ACL, READ, ROLE, SUPER, USER_SCHEMES, Acl, Identity
 from zkstore.model.identity_names import identity_text
-from zkstore.model.text_paths import parent_of
 
 ONLY_SUPER: Final = (Acl(ALL, *SUPER),)
 ANYBODY: Final = Identity("world", "anyone")
@@ -30,8 +30,6 @@ MAY_NOT_CHANGE: Final = "you may not change its ACL"
 LAST_ADMIN: Final = "nobody but super could change its ACL afterwards, so only super may do this"
 INVALID: Final = "the servers refuse its new ACL; x509 needs a port with TLS, and sasl needs users"
 CHANGED_MEANWHILE: Final = "somebody has changed its ACL meanwhile; look at it, and run this again"
-_OTHER_ACL: Final = "it has another ACL"
-_CHANGED_SINCE: Final = "somebody has changed its ACL again since"
 
 
 class RoleState(StrEnum):
@@ -52,6 +50,7 @@ class Role(NamedTuple):
 
 
 type Roles = Mapping[str, Role]
+type Rights = frozendict[Identity, int]
 
 
 class Step(NamedTuple):
@@ -71,7 +70,7 @@ class Step(NamedTuple):
 # --- one ACL ------------------------------------------------------------------------------------------
 
 
-def rights_in(acl: tuple[Acl, ...]) -> frozendict[Identity, int]:
+def rights_in(acl: tuple[Acl, ...]) -> Rights:
     """Return each identity's permissions. They are equal for ACLs that differ only in their form."""
     rights = defaultdict[Identity, int](int)
     for perms, scheme, name in acl or OPEN_ACL:  # An empty ACL allows everything.
@@ -81,8 +80,12 @@ def rights_in(acl: tuple[Acl, ...]) -> frozendict[Identity, int]:
 
 
 def is_named_in(acl: tuple[Acl, ...], who: Identity) -> bool:
-    """Return whether an ACL has an entry for WHO."""
-    return any(is_named_by(entry, who) for entry in acl or OPEN_ACL)
+    """Return whether an ACL has an entry for WHO, or the mark of an unfinished grant to it."""
+    return any(_concerns(entry, who) for entry in acl or OPEN_ACL)
+
+
+def _concerns(entry: Acl, who: Identity) -> bool:
+    return is_named_by(entry, who) or acl_marks.is_of_grant_to(entry, who)
 
 
 def with_entry(acl: tuple[Acl, ...], entry: Acl) -> tuple[Acl, ...]:
@@ -93,8 +96,15 @@ def with_entry(acl: tuple[Acl, ...], entry: Acl) -> tuple[Acl, ...]:
 
 def without(acl: tuple[Acl, ...], who: Identity) -> tuple[Acl, ...]:
     """Return an ACL without WHO's entries."""
-    others = (entry for entry in acl if entry.scheme != SUPER.scheme and not is_named_by(entry, who))
+    others = (entry for entry in acl if entry.scheme != SUPER.scheme and not _concerns(entry, who))
     return tuple(others) or ONLY_SUPER
+
+
+@lru_cache
+def granted(acl: tuple[Acl, ...], entry: Acl) -> tuple[Acl, ...]:
+    """Like `with_entry`, but also remove the marks of unfinished grants to the entry's identity."""
+    who = Identity(entry.scheme, entry.id)
+    return tuple(each for each in with_entry(acl, entry) if not acl_marks.is_of_grant_to(each, who))
 
 
 def with_hash(who: Identity, acl: tuple[Acl, ...], target: str) -> Identity:
@@ -142,54 +152,7 @@ def _has_admin(acl: tuple[Acl, ...], roles: Roles) -> bool:
     return any(scheme != ROLE or roles[name].may_have_members for scheme, name in admins)
 
 
-def _covers(rights: Mapping[Identity, int], others: Mapping[Identity, int]) -> bool:
-    return all(rights.get(identity, 0) & perms == perms for identity, perms in others.items())
-
-
 # --- subtrees -----------------------------------------------------------------------------------------
-
-
-@dataclass(frozen=True)
-class Grant:
-    """Sets an entry on the znodes that are like the top one. Any other ACL may be there to keep a secret.
-
-    Attributes:
-        top_acls: the ACLs that the top znode has had during this grant, before it got the entry.
-        planned: the top znode, and those that `step` has found to need the entry. It must see parents first.
-        done: the znodes that have got the entry. They do not get it twice, since somebody may have revoked it.
-    """
-
-    entry: Acl
-    caller: Collection[Identity]
-    top_acls: tuple[tuple[Acl, ...], ...]
-    planned: set[str]
-    done: Collection[str] = ()
-
-    @cached_property
-    def _alike(self) -> list[frozendict[Identity, int]]:
-        """The rights on the top znode, before and after the grant."""
-        return [rights_in(each) for top in self.top_acls for each in (top, with_entry(top, self.entry))]
-
-    def step(self, path: str, acl: tuple[Acl, ...], roles: Roles) -> Step:
-        rights = rights_in(acl)
-        new = with_entry(acl, self.entry)
-        # Another manager's grant only adds rights, so both can succeed. Any other change may have closed the znode.
-        is_as_open = any(_covers(rights, each) for each in self._alike)
-        if path in self.done:
-            return Step() if is_as_open and rights == rights_in(new) else Step(skipped=_CHANGED_SINCE)
-        if path in self.planned:
-            if not is_as_open:
-                return Step(skipped=_OTHER_ACL, problem=CHANGED_MEANWHILE)
-            return step_to(new, acl, self.caller, roles)
-
-        if rights not in self._alike:
-            return Step(skipped=_OTHER_ACL)
-        if rights == rights_in(new):
-            return Step()
-        if parent_of(path) not in self.planned:  # Its parent had the entry before, so it was left out on purpose.
-            return Step(skipped=_OTHER_ACL)
-        self.planned.add(path)
-        return step_to(new, acl, self.caller, roles)
 
 
 @dataclass(frozen=True)

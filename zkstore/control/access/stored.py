@@ -168,7 +168,7 @@ class StoredAcls:
         return walk.found
 
     async def change_from_below(self, top: str, paths: Iterable[str], decide: Decide, *, is_written: bool) -> Findings:
-        """Like `walk`, for these znodes below `top`, and children first.
+        """Like `walk`, for these znodes at or below `top`, and children first.
 
         So a znode that has been changed has nothing left to do below it, even if this is interrupted.
         """

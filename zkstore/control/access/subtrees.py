@@ -1,13 +1,13 @@
 """Shows, grants and revokes access at and below a path. A repeat finishes a change that was interrupted."""
 
 from collections.abc import Callable, Mapping
-from dataclasses import replace
 from typing import Final
 
 from zkstore.client import internals
 from zkstore.control.access import marks, names, rules
+from zkstore.control.access.grants import Grant
 from zkstore.control.access.outcome import Outcome
-from zkstore.control.access.rules import ANYBODY, Grant, Revoke, RoleState
+from zkstore.control.access.rules import ANYBODY, Revoke, RoleState
 from zkstore.control.access.stored import Findings, StoredAcls
 from zkstore.errors import ClientError, NoAuthError
 from zkstore.model import acl as acls
@@ -53,7 +53,7 @@ async def grant(stored: StoredAcls, top: str, entry: Acl, *, is_applied: bool) -
     who = rules.with_hash(Identity(entry.scheme, entry.id), acl, top)
     if who.scheme == ROLE and (await stored.role(who.id)).state is RoleState.MISSING:
         raise missing_role(who.id)
-    wanted = Grant(Acl(entry.perms, *who), stored.caller, (acl,), planned={top})
+    wanted = Grant(top, acl, Acl(entry.perms, *who), stored.caller)
     is_wanted = _may_get_grant(stored, top)
     _refuse_lockout(stored, top, acl, wanted.entry)
 
@@ -75,10 +75,10 @@ async def grant(stored: StoredAcls, top: str, entry: Acl, *, is_applied: bool) -
 
     outcome = Outcome(sorted(plan.changed), plan.skipped | dict.fromkeys(plan.unreadable, _MAY_NOT_READ))
     if is_applied and plan.changed:
-        outcome = await _apply_grant(stored, top, wanted, is_wanted)
+        outcome = await _apply_grant(stored, wanted, is_wanted)
 
     is_root = internals.chroot_of(stored.client).to_server(top) == b"/"
-    _note_marks(outcome, who, marked)
+    outcome.marked = sorted(marked.changed)
     if lost:
         outcome.notes.append(
             f"{identity_text(who)} had {acls.perm_letters(had)} on {top}, and loses {acls.perm_letters(lost)}"
@@ -101,29 +101,32 @@ def _refuse_lockout(stored: StoredAcls, top: str, acl: tuple[Acl, ...], entry: A
         )
 
 
-async def _apply_grant(stored: StoredAcls, top: str, wanted: Grant, is_wanted: Callable[[str], bool]) -> Outcome:
+async def _apply_grant(stored: StoredAcls, wanted: Grant, is_wanted: Callable[[str], bool]) -> Outcome:
     """Write each znode after its children. Until then, its ACL tells a repeat which znodes are still to do."""
-    roles = role_acls.named_in([wanted.entry])
+    top, roles = wanted.top, role_acls.named_in([wanted.entry])
     await stored.read_roles(roles)
-    below = await stored.change_from_below(top, wanted.planned - {top}, wanted.step, is_written=True)
-    if problems := below.problems | dict.fromkeys(below.unreadable, rules.CHANGED_MEANWHILE):
-        unfinished = f"{top} keeps its ACL, so that a repeat can finish the grant"
-        return Outcome(sorted(below.changed), problems=[*_problems(problems), unfinished])
+    changed = set[str]()
 
-    top_acls = list(wanted.top_acls)
+    async def write(paths: list[str]) -> dict[str, str]:
+        found = await stored.change_from_below(top, paths, wanted.step, is_written=True)
+        changed.update(found.changed)
+        wanted.done.update(found.acls)
+        return found.problems | dict.fromkeys(found.unreadable, rules.CHANGED_MEANWHILE)
 
-    def note_acl(path: str, acl: tuple[Acl, ...], known: rules.Roles) -> rules.Step:
-        top_acls.append(acl)
-        return wanted.step(path, acl, known)
-
-    at_top = await stored.change(top, note_acl, tree=stored.client, is_written=True)
-    changed = below.changed | at_top.changed
-    if problems := at_top.problems | dict.fromkeys(at_top.unreadable, _MAY_NOT_READ):
+    below = sorted(wanted.planned - {top})
+    # One leaf goes before the mark, so that an entry that the servers refuse leaves nothing behind.
+    problems = await write(below[-1:])
+    if not problems and len(below) > 1:
+        marked = await stored.change(top, wanted.mark_unfinished, tree=stored.client, is_written=True)
+        problems = marked.problems or await write(below[:-1])
+    if problems:
+        unfinished = f"{top} has not got the grant, so that a repeat can finish it"
+        return Outcome(sorted(changed), problems=[*_problems(problems), unfinished])
+    if problems := await write([top]):
         return Outcome(sorted(changed), problems=_problems(problems))
 
     # A child that was created meanwhile may have inherited the old ACL.
-    again = replace(wanted, top_acls=tuple(top_acls), done={top, *below.acls})
-    last = await stored.walk(top, again.step, is_written=lambda _: True, is_wanted=is_wanted, roles=roles)
+    last = await stored.walk(top, wanted.step, is_written=lambda _: True, is_wanted=is_wanted, roles=roles)
     changed |= last.changed
     skipped = last.skipped | dict.fromkeys(last.unreadable - changed, _MAY_NOT_READ)
     outcome = Outcome(sorted(changed), skipped, _problems(last.problems))
@@ -161,7 +164,7 @@ async def revoke(stored: StoredAcls, top: str, who: Identity, *, is_applied: boo
     problems |= dict.fromkeys(found.unlisted, f"{_MAY_NOT_LIST}, so they were not checked; ask super")
 
     outcome = Outcome(sorted(changed), problems=_problems(problems), znodes=found, roles=_roles_of(stored, found))
-    _note_marks(outcome, who, marked)
+    outcome.marked = sorted(marked.changed)
     _judge_what_remains(outcome, who)
     if internals.chroot_of(stored.client).to_server(top) != b"/":
         await _judge_admins(stored, outcome, who)
@@ -179,14 +182,6 @@ async def _mark_protected(stored: StoredAcls, top: str, wanted: Mapping[str, Acl
         return rules.step_to(rules.with_entry(acl, wanted[path]), acl, stored.caller, roles)
 
     return await stored.change_from_below(top, wanted, add_mark, is_written=is_applied)
-
-
-def _note_marks(outcome: Outcome, who: Identity, marked: Findings) -> None:
-    if marked.changed:
-        outcome.notes.append(
-            f"{identity_text(who)} had fewer rights on {_first_of(sorted(marked.changed))} than on the znode above."
-            " A mark in the ACL keeps later grants from above out"
-        )
 
 
 async def _judge_admins(stored: StoredAcls, outcome: Outcome, who: Identity) -> None:

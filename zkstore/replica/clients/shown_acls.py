@@ -41,7 +41,7 @@ def compare_children(
     for batch in batches(list(children), replica.settings.slices.items):
         for child in batch:
             acl = tree.acl(child)
-            if acl is alike or child not in tree.records:  # The tree keeps equal ACLs once.
+            if acl == alike or child not in tree.records:
                 continue
             if set(shown(replica, connection, acl) or ()) != entries:
                 return pack_int32(1)
