@@ -1,8 +1,7 @@
 """Asks a server what only zkstore can answer. Any other server's answer counts as no."""
 
 from zkstore.client.session.frames import RequestSender
-from zkstore.protocol import acl_comparison
-from zkstore.protocol.mirror import DETECTION_PATH
+from zkstore.protocol import acl_comparison, mirror
 from zkstore.protocol.opcodes import Opcode
 from zkstore.protocol.records import PathRequest, PathWatchRequest
 from zkstore.protocol.responses import NumberResponse
@@ -10,7 +9,7 @@ from zkstore.protocol.responses import NumberResponse
 
 async def has_mirrors(sender: RequestSender) -> bool:
     """Return whether the server has the mirror protocol."""
-    reply = await sender.request(Opcode.EXISTS, PathWatchRequest(DETECTION_PATH, watch=False).encode())
+    reply = await sender.request(Opcode.EXISTS, PathWatchRequest(mirror.DETECTION_PATH, watch=False).encode())
     return reply.code == 0
 
 
