@@ -125,7 +125,7 @@ def test_a_new_holder_needs_no_search_and_a_search_that_lags_says_so(
     expect(note).to_be_visible()
     assert len(searches) == 1
 
-    page.evaluate(AN_HOUR_PASSES.replace("3600_000", "Number.MAX_SAFE_INTEGER / 1e6"))
+    page.get_by_role("button", name="Search now").click()
     expect_holder(page, "newcomer")
     expect(note).to_be_hidden()
 
@@ -208,6 +208,44 @@ def test_watchers_and_the_sizes_of_children_are_updated_without_an_event(
     client.set("/app/database", b"x" * 777)
     expect(value.locator(".facts")).to_contain_text("Watched by")
     expect(children.locator(".child")).to_contain_text("777 bytes")
+
+
+def test_a_comparison_with_now_says_when_it_lacks_newer_changes(
+    browser: Browser, server: WebUiServer, client: KazooClient
+) -> None:
+    then = client.set("/app", b"then").mzxid
+    page = open_page(browser, f"{server.address}#/changes/app?at={then:#x}")
+    expect(page.locator("main")).to_contain_text("0 znodes differ")
+    with page.expect_response("**/api/txns*"):
+        client.create("/elsewhere")
+    expect(page.locator(".outdated")).to_have_count(0)
+    client.create("/app/new")
+    page.get_by_role("button", name="Read it again").click()
+    expect(page.locator(".event")).to_contain_text("/app/new")
+    expect(page.locator(".outdated")).to_have_count(0)
+
+
+def test_a_request_for_changes_that_hangs_is_labelled_and_holds_up_no_later_list(
+    browser: Browser, server: WebUiServer, client: KazooClient
+) -> None:
+    page = open_page(browser, f"{server.address}#/changes")
+    expect(page.locator(".feed")).to_contain_text("/app/database")
+    page.route("**/api/txns*after=*", lambda _: None, times=1)
+    client.create("/app/first")
+    expect(page.locator(".feed")).to_have_attribute("data-held", "Updating …")
+    visit(page, "changes/app")
+    expect(page.locator(".feed")).to_contain_text("/app/first")
+    client.create("/app/second")
+    expect(page.locator(".feed")).to_contain_text("/app/second")
+
+
+def test_a_znodes_history_opens_at_the_time_that_is_shown(
+    browser: Browser, server: WebUiServer, client: KazooClient
+) -> None:
+    then = client.set("/app", b"then").mzxid
+    client.set("/app", b"now")
+    page = open_page(browser, f"{server.address}#/tree/app?at={then:#x}&tab=history")
+    expect(page.locator(".compared")).to_contain_text(f"What {then:#x} changed")
 
 
 def test_end_gives_a_sign_while_it_waits_and_a_refusal_is_lifted_by_its_name(

@@ -61,7 +61,8 @@ export class ChangesView {
 
   /** Prepend the new txns to the list. @param {{zxid?: string}} facts */
   hear(facts) {
-    return this.news.hear(facts, async (found, { list, path }) => {
+    return this.news.hear(facts, async (found, { list, path, isPinned }) => {
+      if (isPinned && (found.txns.length || !found.is_all)) return this.news.outdate();
       if (!found.is_all) return this.txns(list, path, ""); // too many for one response
       this.offerTrials(found);
       if (found.txns.length) list.querySelector(":scope > p")?.remove();
@@ -111,6 +112,7 @@ export class ChangesView {
   /** @param {HTMLElement} list @param {import("./router.js").Place} place */
   async between(list, place) {
     const found = await apiGet("changes", { path: place.path, since: place.at, all: String(this.news.all) });
+    if (list.isConnected) this.news.known = { list, path: place.path, zxid: found.until, isPinned: true };
     this.offerTrials(found);
     fill(
       list,

@@ -51,8 +51,10 @@ export class DeletedView {
   /** Reload the list when a znode is deleted or recreated. @param {{zxid?: string}} facts */
   hear(facts) {
     const concerns = (/** @type {any} */ txn) => txn.count > txn.changes.length || txn.changes.some((/** @type {string[]} */ [what]) => what === "create" || what === "delete");
-    return this.news.hear(facts, async (found, { list, path }) => {
-      if (!found.is_all || found.txns.some(concerns)) await this.more(list, path, "");
+    return this.news.hear(facts, async (found, { list, path, isPinned }) => {
+      if (found.is_all && !found.txns.some(concerns)) return;
+      if (isPinned) return this.news.outdate();
+      await this.more(list, path, "");
     });
   }
 
@@ -71,7 +73,7 @@ export class DeletedView {
   /** @param {HTMLElement} list @param {string} path @param {string} before */
   async more(list, path, before) {
     const found = await apiGet("gone", { path, before, all: String(this.listsAll) });
-    if (list.isConnected) this.news.known = before ? null : { list, path, zxid: found.until };
+    if (list.isConnected) this.news.known = before ? this.news.known && { ...this.news.known, isPinned: true, isAsking: false } : { list, path, zxid: found.until };
     list.querySelectorAll(before ? ":scope > .further, :scope > p" : ":scope > *").forEach((each) => each.remove());
     const tab = unfoldedTab(before); // The links in an older batch must lead to the same batch.
     check(found.gone);

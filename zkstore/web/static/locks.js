@@ -2,7 +2,7 @@ import { about } from "./about.js";
 import { apiGet, apiPost, WORK_MS } from "./api.js";
 import { serverNow } from "./clock.js";
 import { counted, time } from "./display.js";
-import { fill, h } from "./dom.js";
+import { button, fill, h } from "./dom.js";
 import { fillOrExplain } from "./fallbacks.js";
 import { refill } from "./focus.js";
 import { claim } from "./freshness.js";
@@ -10,6 +10,7 @@ import { AGE_MS_MAX, card, Recipes } from "./recipes.js";
 import { Refresher } from "./refresh.js";
 import { link } from "./router.js";
 import { unknown } from "./unknown.js";
+import { doing } from "./writes.js";
 import { crumbs } from "./znode.js";
 
 /** A search reads up to 200,000 znodes, and this view may stay open all day. */
@@ -49,7 +50,7 @@ export class LocksView {
   take({ beginMs, ...found }) {
     const before = this.searched;
     this.searched = found;
-    fill(this.lag, `The last search was at ${time(beginMs)}, so locks and services that have come into use since may be missing. Those below are current.`);
+    fill(this.lag, `The last search was at ${time(beginMs)}, so locks and services that have come into use since may be missing. Those below are current. `, button({ text: "Search now", onclick: doing(() => this.search.renew()) }));
     if (before && JSON.stringify([before.paths, before.is_cut]) !== JSON.stringify([found.paths, found.is_cut])) this.found.refresher.renew();
   }
 

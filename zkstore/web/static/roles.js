@@ -1,6 +1,7 @@
 /** Roles in an ACL: the choice of one in the editor, and the list of their members. */
 import { apiGet } from "./api.js";
-import { counted } from "./display.js";
+import { serverNow } from "./clock.js";
+import { counted, time } from "./display.js";
 import { fill, h } from "./dom.js";
 
 /** @typedef {import("./writes.js").Entry} Entry */
@@ -33,8 +34,9 @@ export function roleMembers(acl) {
   const named = [...new Set(acl.filter((entry) => entry.scheme === "role").map((entry) => entry.id))];
   if (!named.length) return null;
   const element = h("section", { class: "roles", "aria-label": "Roles" });
+  const when = h("p", { class: "quiet" }, `The roles are shown as they were at ${time(serverNow())}, when this tab was opened.`);
   apiGet("roles", { names: named.join(",") }).then(
-    ({ names, roles }) => fill(element, named.map((name) => roleShown(name, names.includes(name), new Map(Object.entries(roles)).get(name)))),
+    ({ names, roles }) => fill(element, named.map((name) => roleShown(name, names.includes(name), new Map(Object.entries(roles)).get(name))), when),
     (error) => fill(element, h("p", { class: "alarm" }, `Cannot show the members of the roles: ${error.message}`)),
   );
   return element;

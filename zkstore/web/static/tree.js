@@ -142,6 +142,7 @@ export class Tree {
   /** Mark the tree as stale, so that the next `show` reloads all expanded znodes. */
   forget() {
     this.isOld = true;
+    this.refreshing.clear(); // a request of before may hang for good
   }
 
   /** Show the tree at a point in time, and select a znode. @param {string} path @param {string} at */

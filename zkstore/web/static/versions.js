@@ -77,8 +77,8 @@ let last = null;
 // Data may be erased or closed while the user is elsewhere.
 addEventListener("hashchange", ({ oldURL, newURL }) => oldURL !== newURL && (last = null));
 
-/** Render a znode's history, with the txn that the URL names, or else the newest. @param {HTMLElement} body @param {string} path */
-export async function versions(body, path) {
+/** Render a znode's history, with the txn that the URL names, or else the newest up to `asOf`. @param {HTMLElement} body @param {string} path @param {string} [asOf] a zxid, or "" for now */
+export async function versions(body, path, asOf = "") {
   const [, named] = here().tab.split("-");
   // A newer change only adds to the list, so that the user can go on reading.
   const kept = last?.path === path && last.zxid === named && last.compared.querySelector(".actions") ? last : null;
@@ -92,7 +92,8 @@ export async function versions(body, path) {
   shown.add(found);
   if (kept) return;
   fill(body, shown.element, older);
-  const wanted = found.find((/** @type {any} */ version) => (named ? version.zxid === named : !version.is_trial));
+  const wasThere = (/** @type {any} */ version) => !asOf || Boolean(version.found_at) || BigInt(version.zxid) <= BigInt(asOf);
+  const wanted = found.find((/** @type {any} */ version) => (named ? version.zxid === named : !version.is_trial && wasThere(version)));
   const chosen = shown.choose(wanted ?? (named ? { zxid: named } : found[0])); // A txn may be older than the listed ones.
   shown.scrollToChosen();
   await chosen;

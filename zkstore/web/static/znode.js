@@ -81,9 +81,11 @@ export class ZnodePane {
     this.isRenewing = true;
     setTimeout(() => (this.isRenewing = false), 1000);
     const askedAt = performance.now();
-    const znode = await apiGet("znode", { path: old.path }).catch(() => null);
-    if (!znode) return; // a deletion has its own event
+    const znode = await apiGet("znode", { path: old.path }).catch((error) => error);
     if (asked !== this.asked || old !== this.znode) return; // another znode is shown by now, or is about to be
+    if (znode.status === 404 || znode.status === 403) return; // a deletion and a new ACL have their own events
+    if (znode instanceof Error) return markFailure(this.element, znode);
+    markFailure(this.element, null);
     const isOther = ["czxid", "mzxid", "acl_version"].some((name) => znode.stat[name] !== old.stat[name]);
     if (isOther) return this.show(here()); // no event would follow once we register this Stat
     this.znode = znode;
@@ -152,9 +154,17 @@ export class ZnodePane {
         body.prepend(this.use.element);
         return done;
       },
-      children: () => (this.renewed = children(body, place)),
+      children: () => {
+        const reload = children(body, place);
+        let { zxid } = znode;
+        this.renewed = async (now) => {
+          if (now.zxid === zxid) return;
+          zxid = now.zxid;
+          await reload();
+        };
+      },
       access: () => access(body, znode, place),
-      history: () => versions(body, znode.path),
+      history: () => versions(body, znode.path, place.at && znode.zxid),
     });
     fillOrExplain(body, tab === "history" ? "this znode's history" : "this znode", draw[tab]);
   }
