@@ -130,6 +130,20 @@ def test_a_new_holder_needs_no_search_and_a_search_that_lags_says_so(
     expect(note).to_be_hidden()
 
 
+def test_a_path_and_enter_search_only_that_subtree_for_locks(
+    browser: Browser, server: WebUiServer, client: KazooClient
+) -> None:
+    contend(client, "/app/lock", "inside")
+    contend(client, "/apple/lock", "outside")
+    page = open_page(browser, f"{server.address}#/recipes")
+    expect_holder(page, "outside")
+    page.get_by_label("Filter the locks").fill("/app")
+    page.keyboard.press("Enter")
+    expect(page.get_by_role("link", name="Search the whole tree")).to_be_visible()
+    expect_holder(page, "inside")
+    expect(page.get_by_role("row", name="outside")).to_have_count(0)
+
+
 def test_the_search_box_searches_again_when_it_is_opened_again(
     browser: Browser, server: WebUiServer, client: KazooClient
 ) -> None:

@@ -51,7 +51,7 @@ export function refuse(host) {
 
 /** @param {string} session */
 export async function end(session) {
-  const waiting = setTimeout(note, SIGN_MS, `Asking the servers about session ${session} …`); // a silent member delays the answer
+  const waiting = setTimeout(note, SIGN_MS, `Asking the servers about session ${session}`); // a silent member delays the answer
   const { selected, absence, troubles } = await apiGet("sessions", { session, count: 0 }).finally(() => clearTimeout(waiting));
   if (absence === "unknown") throw new Error(`${troubles.join(". ")}. So session ${session} cannot be ended now.`);
   if (!selected) throw new Error(`Session ${session} has ended already.`);

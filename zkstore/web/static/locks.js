@@ -8,7 +8,7 @@ import { refill } from "./focus.js";
 import { claim } from "./freshness.js";
 import { AGE_MS_MAX, card, Recipes } from "./recipes.js";
 import { Refresher } from "./refresh.js";
-import { link } from "./router.js";
+import { go, link } from "./router.js";
 import { unknown } from "./unknown.js";
 import { doing } from "./writes.js";
 import { crumbs } from "./znode.js";
@@ -26,6 +26,7 @@ export class LocksView {
   constructor() {
     this.element = h("section", { class: "pane wide", "aria-label": "Locks and services" });
     this.filter = h("input", { type: "search", class: "filter", placeholder: "Filter by path, name or address", "aria-label": "Filter the locks and services", oninput: () => this.sift() });
+    this.filter.addEventListener("keydown", (/** @type {KeyboardEvent} */ { key }) => key === "Enter" && this.narrow());
     this.typing = 0;
     /** @type {Recipes} */
     this.found = new Recipes(h("div", { class: "uses" }), (query) => this.read(query), (answer) => this.listed(answer));
@@ -70,6 +71,7 @@ export class LocksView {
     if (!this.searched) return;
     const mayChangeUnseen = Boolean(this.found.query.filter); // a client may move to an address that matches
     this.search.hear(facts.zxid !== this.searched.zxid ? 0 : mayChangeUnseen ? AGE_MS_MAX : Infinity);
+    if (this.lag.matches(".is-stale")) this.lag.classList.add("has-lagged");
   }
 
   /** The server applies the filter, because it sends only a few contenders of each lock. */
@@ -81,10 +83,21 @@ export class LocksView {
     }, 200);
   }
 
+  /** Search only below the path that the filter names. */
+  narrow() {
+    const path = this.filter.value.trim();
+    if (!path.startsWith("/")) return;
+    clearTimeout(this.typing);
+    this.filter.value = this.found.query.filter = "";
+    if (path === this.found.query.path) this.begin();
+    else go({ path });
+  }
+
   /** Search anew, and show the result. */
   async begin() {
     this.searched = null;
     this.search.clear();
+    this.lag.classList.remove("has-lagged");
     await fillOrExplain(this.found.element, "locks and services", () => this.found.refresher.learn());
   }
 
@@ -100,7 +113,7 @@ export class LocksView {
       ...group(false, ["lock or election", "locks and elections"], "contender"),
       ...group(true, ["service", "services"], "instance"),
       !uses.length && h("p", { class: "quiet box" }, this.found.query.filter ? ["Nothing matches. ", unknown(answer, "Some addresses are")] : claim(`No lock, election or service ${is_cut ? "was found" : "is in use here"}.`)),
-      is_cut && h("p", { class: "quiet box" }, "The search stops after 200 results, or after the living ephemerals and 200,000 more znodes. Choose a znode in the tree to search below it."),
+      is_cut && h("p", { class: "quiet box" }, "The search stops after 200 results, or after the living ephemerals and 200,000 more znodes. To search below a znode, type its path into the filter, and press Enter."),
     ];
   }
 

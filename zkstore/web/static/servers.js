@@ -101,7 +101,7 @@ function members(found, loads, faults, states) {
       claim(fault ? `fault: ${fault.kind.replace("_", " ")}` : isInStep === null || state === null ? blank() : isInStep ? "in step" : "away, or catching up"),
       claim(lag === null || state === null ? blank() : counted(lag, "txn")),
       ...(load?.mode ? [number(load.connections), rate(load.requests), milliseconds(load.write_latency_ms), percent(load.cpu, 1)] : Array.from({ length: 4 }, blank)),
-      [member.client_address || "–", member.peer_address && h("small", {}, `peers: ${member.peer_address}`)],
+      [member.client_address, member.peer_address && h("small", {}, `peers: ${member.peer_address}`)],
     ];
     return h("tr", { class: fault ? "faulty" : member.is_this ? "this" : "" }, h("th", { scope: "row" }, member.id, member.is_this ? " (this one)" : ""), cells.map((cell) => h("td", {}, cell)));
   };

@@ -85,9 +85,9 @@ export class ZnodePane {
     if (asked !== this.asked || old !== this.znode) return; // another znode is shown by now, or is about to be
     if (znode.status === 404 || znode.status === 403) return; // a deletion and a new ACL have their own events
     if (znode instanceof Error) return markFailure(this.element, znode);
-    markFailure(this.element, null);
     const isOther = ["czxid", "mzxid", "acl_version"].some((name) => znode.stat[name] !== old.stat[name]);
     if (isOther) return this.show(here()); // no event would follow once we register this Stat
+    markFailure(this.element, null);
     this.znode = znode;
     this.readAt = askedAt;
     fill(this.count, number(znode.stat.num_children));
