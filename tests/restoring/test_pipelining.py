@@ -42,6 +42,27 @@ async def test_the_error_of_the_first_path_that_fails_is_raised_alone(autojump_c
     assert found == ["/a"]
 
 
+async def test_a_large_batch_shares_its_tasks_and_asks_no_further_after_an_error(
+    autojump_clock: trio.testing.MockClock,
+) -> None:
+    paths = [f"/{number}" for number in range(4_000)]
+    tasks = []
+
+    async def ask(path: str) -> None:
+        tasks.append(trio.lowlevel.current_task())
+        await trio.sleep(1)
+        if path == "/2000":
+            raise NoAuthError(path)
+
+    found = []
+    with pytest.raises(NoAuthError):
+        async for path, _ in pipelining.pipelined(paths, ask, pipelining.BATCH_WITHOUT_VALUES):
+            found.append(path)
+    assert found == paths[:2_000]
+    assert len(set(tasks)) == 256
+    assert len(tasks) <= 2_000 + 2 * 256
+
+
 async def test_a_repeated_path_is_answered_each_time() -> None:
     async def ask(path: str) -> str:
         return path.upper()
