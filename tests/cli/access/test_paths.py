@@ -1,11 +1,14 @@
 """`zkstore access PATH`: what it shows, what a grant reaches, and what a revoke checks."""
 
+from unittest.mock import Mock
+
 import pytest
 
 from tests.cli.access.conftest import credential, who
 from zkstore.cli.main import main
 from zkstore.cli.shell.syntax import parse_acl
 from zkstore.control.access.stored import StoredAcls
+from zkstore.model import roles
 from zkstore.testing.proxy import Proxy
 
 TEAM = "role:shop:cdrwa"
@@ -140,6 +143,22 @@ def test_a_grant_gives_up_in_an_outage_and_says_how_to_finish(team, before_write
     assert "have not answered within 2 s" in error and "run the same command again" in error
     team.server.start()
     assert team.json("dev", *GRANT)["changed"] == ["/shop"]
+
+
+def test_a_roles_members_are_not_gone_through_for_each_znode(team, monkeypatch):
+    monkeypatch.setattr(roles, "members_of", members_of := Mock(wraps=roles.members_of))
+
+    def count_calls():
+        members_of.reset_mock()
+        team.access("dev", *GRANT)
+        team.access("dev", "/shop", "--revoke", "ip:10.0.0.1", "--apply")
+        return members_of.call_count
+
+    team.create("/shop/first", TEAM)
+    with_two_znodes = count_calls()
+    for number in range(50):
+        team.create(f"/shop/{number}", TEAM)
+    assert count_calls() == with_two_znodes
 
 
 def test_a_grant_on_the_root_stops_at_the_servers_own_znodes(team):

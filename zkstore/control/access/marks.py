@@ -22,7 +22,6 @@ def needed(
 
     The znodes below a protected one that have its ACL get its mark too, so that a grant on it still reaches them.
     """
-    rights = cache(rights_in)
     is_protected = cache(_is_protected)
     distinct = set(acls.values())
     unfinished = {entry for acl in distinct for entry in acl if acl_marks.is_of_grant_to(entry, who)}
@@ -35,7 +34,7 @@ def needed(
             continue
         if acls[path] not in ahead and is_protected(who, losses.get(parent, 0), acls[path], acls[parent]):
             marks[path] = acl_marks.of_secret(path, czxids[path])
-        elif parent in marks and rights(acls[path]) == rights(acls[parent]):
+        elif parent in marks and rights_in(acls[path]) == rights_in(acls[parent]):
             marks[path] = marks[parent]
     return marks
 

@@ -11,7 +11,7 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 from enum import StrEnum
-from functools import lru_cache
+from functools import cached_property, lru_cache
 from typing import Final, NamedTuple
 
 from zkstore import limits
@@ -38,15 +38,23 @@ class RoleState(StrEnum):
     MISSING = "missing"
 
 
-class Role(NamedTuple):
-    """What the caller knows of a role. Only a readable one has an `acl`."""
+@dataclass(frozen=True)
+class Role:
+    """What the caller knows of a role. Only a readable one has an `acl`.
+
+    The properties are cached, because a walk asks for them at each znode, and a role may have a thousand members.
+    """
 
     state: RoleState
     acl: tuple[Acl, ...] = ()
 
-    @property
+    @cached_property
     def may_have_members(self) -> bool:
         return self.state is RoleState.UNREADABLE or bool(role_acls.members_of(self.acl))
+
+    @cached_property
+    def managing_roles(self) -> frozenset[str]:
+        return role_acls.named_in(self.acl)
 
 
 type Roles = Mapping[str, Role]
@@ -69,7 +77,10 @@ class Step(NamedTuple):
 
 # --- one ACL ------------------------------------------------------------------------------------------
 
+# Most znodes of a subtree have the same few ACLs, hence the caches.
 
+
+@lru_cache
 def rights_in(acl: tuple[Acl, ...]) -> Rights:
     """Return each identity's permissions. They are equal for ACLs that differ only in their form."""
     rights = defaultdict[Identity, int](int)
@@ -79,6 +90,7 @@ def rights_in(acl: tuple[Acl, ...]) -> Rights:
     return frozendict(rights)
 
 
+@lru_cache
 def is_named_in(acl: tuple[Acl, ...], who: Identity) -> bool:
     """Return whether an ACL has an entry for WHO, or the mark of an unfinished grant to it."""
     return any(_concerns(entry, who) for entry in acl or OPEN_ACL)
@@ -94,6 +106,7 @@ def with_entry(acl: tuple[Acl, ...], entry: Acl) -> tuple[Acl, ...]:
     return tuple(Acl(perms, *identity) for identity, perms in rights.items())
 
 
+@lru_cache
 def without(acl: tuple[Acl, ...], who: Identity) -> tuple[Acl, ...]:
     """Return an ACL without WHO's entries."""
     others = (entry for entry in acl if entry.scheme != SUPER.scheme and not _concerns(entry, who))
@@ -226,7 +239,7 @@ def ways_in(who: Identity, names: Collection[str], roles: Roles) -> WaysIn:
         return ways
     for name in sorted(names):
         role = roles[name]
-        managing = [roles[each] for each in with_managers(role_acls.named_in(role.acl), roles)]
+        managing = [roles[each] for each in with_managers(role.managing_roles, roles)]
         if role.state is RoleState.UNREADABLE:
             ways.unknown.append(name)
         elif _has(role, who, READ):
@@ -244,7 +257,7 @@ def with_managers(names: Iterable[str], roles: Roles) -> set[str]:
     unseen = set(names)
     while unseen:
         found |= unseen
-        unseen = {each for name in unseen & roles.keys() for each in role_acls.named_in(roles[name].acl)} - found
+        unseen = {each for name in unseen & roles.keys() for each in roles[name].managing_roles} - found
     return found
 
 

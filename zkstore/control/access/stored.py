@@ -4,7 +4,8 @@ After a conflict or a lost reply, the ACL is read and judged anew. So no change 
 """
 
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -80,9 +81,15 @@ class StoredAcls:
 
     async def ask[*Ts, T](self, function: Callable[[*Ts], Awaitable[T]], *arguments: *Ts) -> T:
         """Call `function`, and again after each lost connection, until the timeout."""
-        with anyio.move_on_after(self.timeout_s):
+        with self._timeout():
             return await self.client.retry(function, *arguments, tries_max=None)
-        raise ClientError(f"the servers have not answered within {self.timeout_s:g} s; see `zkstore status`")
+
+    @contextmanager
+    def _timeout(self) -> Iterator[anyio.CancelScope]:
+        with anyio.move_on_after(self.timeout_s) as scope:
+            yield scope
+        if scope.cancelled_caught:
+            raise ClientError(f"the servers have not answered within {self.timeout_s:g} s; see `zkstore status`")
 
     async def refresh(self) -> None:
         """Catch up with the leader, and ask who the caller is now."""
@@ -156,15 +163,17 @@ class StoredAcls:
         """
         await self.refresh()
         await self.read_roles(roles)
-        walk = _Walk(self, tree or self.client, top, decide, is_written)
-        async for _ in pipelining.subtrees([top], walk.visit, is_wanted):
-            self._show_progress(walk.found)
+        with self._timeout() as timeout:
+            walk = _Walk(self, timeout, tree or self.client, top, decide, is_written)
+            async for _ in pipelining.subtrees([top], walk.visit, is_wanted, pipelining.BATCH_WITHOUT_VALUES):
+                self._show_progress(walk.found)
         return walk.found
 
     async def change(self, path: str, decide: Decide, *, tree: Operations, is_written: bool) -> Findings:
         """Like `walk`, for one znode."""
-        walk = _Walk(self, tree, path, decide, lambda _: is_written, lists_children=False)
-        await walk.visit(path)
+        with self._timeout() as timeout:
+            walk = _Walk(self, timeout, tree, path, decide, lambda _: is_written, lists_children=False)
+            await walk.visit(path)
         return walk.found
 
     async def change_from_below(self, top: str, paths: Iterable[str], decide: Decide, *, is_written: bool) -> Findings:
@@ -175,10 +184,11 @@ class StoredAcls:
         levels = defaultdict[int, list[str]](list)
         for path in sorted(paths):
             levels[path.count("/")].append(path)
-        walk = _Walk(self, self.client, top, decide, lambda _: is_written, lists_children=False)
-        for depth in sorted(levels, reverse=True):
-            async for _ in pipelining.pipelined(levels[depth], walk.visit):
-                self._show_progress(walk.found)
+        with self._timeout() as timeout:
+            walk = _Walk(self, timeout, self.client, top, decide, lambda _: is_written, lists_children=False)
+            for depth in sorted(levels, reverse=True):
+                async for _ in pipelining.pipelined(levels[depth], walk.visit, pipelining.BATCH_WITHOUT_VALUES):
+                    self._show_progress(walk.found)
         return walk.found
 
     def _show_progress(self, found: Findings) -> None:
@@ -188,6 +198,7 @@ class StoredAcls:
 @dataclass
 class _Walk:
     stored: StoredAcls
+    timeout: anyio.CancelScope  # Each visit postpones it. A scope for each would cost more than its request.
     tree: Operations
     top: str
     decide: Decide
@@ -199,12 +210,14 @@ class _Walk:
     async def visit(self, path: str) -> tuple[None, list[str]] | None:
         """Take one znode's step. Return an unused value and the children to visit, for `pipelining.subtrees`."""
         try:
-            return None, await self.stored.ask(self._visit_until_settled, path)
+            return None, await self.stored.client.retry(self._visit_until_settled, path, tries_max=None)
         except errors.NoNodeError:  # Locks and other ephemerals come and go.
             if path == self.top:
                 raise
             self.found.changed.discard(path)
             return None
+        finally:
+            self.timeout.deadline = anyio.current_time() + self.stored.timeout_s
 
     async def _visit_until_settled(self, path: str) -> list[str]:
         while True:
