@@ -34,6 +34,12 @@ _LARGE_BYTES: Final = 150_000
 _ROLE: Final = "trainees"
 _ROLE_ACL: Final = (acl.Acl(acl.ALL, acl.ROLE, _ROLE),)
 _TIMEOUT_MS: Final = 120_000  # No session may expire on a busy machine.
+_CONNECT_TIMEOUT_MS: Final = 20_000
+
+
+def _connect(address: str, *logins: str) -> Client:
+    auth = [("digest", login.encode()) for login in logins]
+    return connect(address, timeout_ms=_TIMEOUT_MS, connect_timeout_ms=_CONNECT_TIMEOUT_MS, auth=auth)
 
 
 class _Worker:
@@ -132,7 +138,7 @@ class _Worker:
             await self._client.transaction().check(self._home, version=1 << 30).delete(self._home).commit()
 
     async def _open_session(self) -> None:
-        async with connect(self._address, timeout_ms=_TIMEOUT_MS) as guest:
+        async with _connect(self._address) as guest:
             await guest.create(f"{self._home}/guest-", self._value(), ephemeral=True, sequential=True)
             await guest.exists(self._home)
 
@@ -142,9 +148,9 @@ class _Worker:
 
 
 async def _train(addresses: Sequence[str], password: str) -> None:
-    """Run all phases. The sessions are spread over the servers, and each server gets its own lone writer."""
+    """Run all phases. The sessions are spread over the servers, and a lone writer tries the first and the last."""
     login = digest_acl("trainee", password)
-    async with connect(addresses, timeout_ms=_TIMEOUT_MS, auth=[("digest", f"super:{password}".encode())]) as admin:
+    async with _connect(addresses[0], f"super:{password}") as admin:
         await admin.create(roles.ROLES.decode(), acl=roles.ROLES_ACL)
         await admin.create(roles.path_of(_ROLE).decode(), acl=digest_acl("trainee", password, "r"))
         await admin.create("/homes")
@@ -159,11 +165,10 @@ async def _train(addresses: Sequence[str], password: str) -> None:
 
 
 async def _run_phase(addresses: Sequence[str], password: str, sessions: int, tasks: int, jobs: int) -> None:
-    auth = [("digest", f"trainee:{password}".encode())]
     async with AsyncExitStack() as clients, trio.open_nursery() as nursery:
         for session in range(sessions):
             address = addresses[session % len(addresses)]
-            client = await clients.enter_async_context(connect(address, timeout_ms=_TIMEOUT_MS, auth=auth))
+            client = await clients.enter_async_context(_connect(address, f"trainee:{password}"))
             await client.sync()
             for task in range(tasks):
                 nursery.start_soon(_Worker(client, address, f"/homes/{session}-{task}").run, jobs)
@@ -183,7 +188,7 @@ def _train_all(folder: Path) -> None:
 def main(data_folder: str) -> None:
     """Train the extension that this process uses. The caller removes the folder. On failure, exit with the reason."""
     stop_on_stdin_eof()
-    logging.basicConfig(level=logging.ERROR)
+    logging.basicConfig(level=logging.WARNING)  # After a failure, the installer shows this log.
     state, _, error = native.load()
     if not native.is_used():
         sys.exit(f"it would run {native.describe(state, error)}")
