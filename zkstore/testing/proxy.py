@@ -13,7 +13,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from functools import partial
-from typing import Final, Self
+from typing import TYPE_CHECKING, Final, Self
 
 from zkstore.client import connect_string
 from zkstore.errors import ZkStoreError
@@ -23,6 +23,7 @@ from zkstore.protocol.jute import Reader
 from zkstore.protocol.records import ConnectResponse
 from zkstore.testing import forks
 from zkstore.testing.chroot import Chroot
+from zkstore.testing.hints import explain_missing
 from zkstore.testing.injector import Injector, Program
 from zkstore.testing.ports import free_ports
 from zkstore.testing.relay import REPLIES, REPLY_S_MAX, REQUESTS, Hooks, Relay
@@ -41,6 +42,7 @@ from zkstore.testing.requests import (
     pattern_of,
     split_point,
 )
+from zkstore.testing.session_ids import SessionOrClient, session_id_of
 from zkstore.testing.sessions import Sessions, Upstream
 lazy from zkstore.testing.servers import Ensemble, Server
 
@@ -126,6 +128,9 @@ class Proxy:
         self.close()
         if kind is None:
             self.check()
+
+    if not TYPE_CHECKING:  # A type checker would take every name for valid.
+        __getattr__ = explain_missing
 
     def start(self) -> None:
         """Listen, on one port for each server."""
@@ -255,8 +260,10 @@ class Proxy:
             for relay in self._relays:
                 relay.cut()
 
-    def expire(self, session_id: int | None = None) -> None:
-        """Expire one session, or all that have used the proxy. Raises KeyError if there is none."""
+    def expire(self, session_id: SessionOrClient | None = None) -> None:
+        """Expire one session, by its id or its client, or all that have used the proxy. Raises KeyError for none."""
+        if session_id is not None:
+            session_id = session_id_of(session_id)
         with self._injector.lock:
             chosen = [each for each in self._sessions if session_id in (None, each.granted.session_id)]
             if not chosen:

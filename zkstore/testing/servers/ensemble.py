@@ -2,14 +2,14 @@
 
 import shutil
 import tempfile
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from zkstore import limits
 from zkstore.server.service import Service
+from zkstore.testing.hints import explain_missing
 from zkstore.testing.ports import HeldPort
-from zkstore.testing.servers.hints import explain_missing
 from zkstore.testing.servers.server import (
     HOST,
     START_S_MAX,
@@ -20,6 +20,7 @@ from zkstore.testing.servers.server import (
     serves_with_vote,
     wait_for,
 )
+from zkstore.testing.session_ids import SessionOrClient, session_id_of
 
 
 class Ensemble:
@@ -105,7 +106,12 @@ class Ensemble:
     # --- queries ----------------------------------------------------------------------------------
 
     def __getitem__(self, server_id: int) -> Server:
+        if server_id not in self.servers:
+            raise KeyError(f"there is no server {server_id!r}; there are {', '.join(map(str, self.servers))}")
         return self.servers[server_id]
+
+    def __iter__(self) -> Iterator[Server]:
+        return iter(self.servers.values())
 
     @property
     def address(self) -> str:
@@ -163,7 +169,7 @@ class Ensemble:
         Connections between groups break, and new ones fail. Clients are not affected. Raises ValueError for an unknown
         server id.
         """
-        if any(isinstance(group, Server | int) for group in groups):
+        if not all(isinstance(group, Iterable) for group in groups):
             raise TypeError("each group is a list, as in partition([ensemble.leader()], ensemble.followers())")
         sides = [{self._id_of(server) for server in group} for group in groups]
         for number, server in self.servers.items():
@@ -175,19 +181,22 @@ class Ensemble:
         for server in self.servers.values():
             server.shun([])
 
-    def expire(self, session_id: int) -> None:
-        """Expire a session as if it had timed out. Raises KeyError if there is no such session."""
+    def expire(self, session_id: SessionOrClient) -> None:
+        """Expire a session, given by its id or its client, as if it had timed out. Raises KeyError if there is none."""
+        session_id = session_id_of(session_id)
         for server in self.servers.values():
             if server.is_running and server.run(lambda service: session_id in service.replica.local_sessions):
                 server.expire(session_id)
                 return
         self.leader().expire(session_id)
 
-    def expire_session(self, session_id: int) -> None:
+    def expire_session(self, session_id: SessionOrClient) -> None:
         """Do the same as `expire`."""
         self.expire(session_id)
 
     def _id_of(self, server: Server | int) -> int:
+        if callable(server):
+            raise TypeError("this is a method, and no server; call it, as in ensemble.leader()")
         number = server.server_id if isinstance(server, Server) else server
         if number not in self.servers:
             raise ValueError(f"there is no server {number!r}; there are {', '.join(map(str, self.servers))}")

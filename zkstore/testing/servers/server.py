@@ -9,7 +9,7 @@ import shutil
 import tempfile
 import threading
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import ExitStack, suppress
 from dataclasses import replace
@@ -38,8 +38,9 @@ from zkstore.server.config.settings import BY_NAME
 from zkstore.server.host import boot
 from zkstore.server.service import Service
 from zkstore.testing import environment, forks
+from zkstore.testing.hints import explain_missing
 from zkstore.testing.ports import HeldPort
-from zkstore.testing.servers.hints import explain_missing
+from zkstore.testing.session_ids import SessionOrClient, session_id_of
 lazy from zkstore.testing.servers import restoring
 
 logger = logging.getLogger(__name__)
@@ -263,12 +264,14 @@ class Server:
         """Wait until the server serves clients."""
         self._running().wait_until_serving(timeout_s)
 
-    def expire(self, session_id: int) -> None:
+    def expire(self, session_id: SessionOrClient) -> None:
         """Expire a session as if it had timed out: its ephemerals are deleted, and its client is notified.
 
+        Give the session's id, or its client, which may be kazoo's.
         The call returns once every reachable server that serves clients has applied the expiry.
         In an ensemble, call this on the leader, or use `Ensemble.expire`. Raises KeyError if there is no such session.
         """
+        session_id = session_id_of(session_id)
         self.run(partial(_expire, session_id=session_id))
 
         def has_session(service: Service) -> bool:
@@ -280,7 +283,7 @@ class Server:
             f"the end of session {hex_text(session_id)} is not committed",
         )
 
-    def expire_session(self, session_id: int) -> None:
+    def expire_session(self, session_id: SessionOrClient) -> None:
         """Do the same as `expire`."""
         self.expire(session_id)
 
@@ -311,16 +314,18 @@ class Server:
         names = [name for name in FAILPOINTS if name.endswith((".sync", ".before_sync"))]
         return self.failpoint(";".join(f"{name}=delay({round(delay_ms)})" for name in names))
 
-    def disconnect(self, session_id: int | None = None) -> None:
-        """Close one session's connection, or all connections. The sessions stay alive."""
-        self.run(partial(_disconnect, session_id=session_id))
+    def disconnect(self, session_id: SessionOrClient | None = None) -> None:
+        """Close the connection of one session or client, or all connections. The sessions stay alive."""
+        self.run(partial(_disconnect, session_id=None if session_id is None else session_id_of(session_id)))
 
-    def shun(self, server_ids: Sequence[int]) -> None:
+    def shun(self, server_ids: Sequence[Server | int]) -> None:
         """Block connections to these servers of the ensemble, even across a restart.
 
         Each call replaces the previous list, so `shun([])` unblocks all servers.
         """
-        self._shunned = tuple(server_ids)
+        if not isinstance(server_ids, Iterable):
+            raise TypeError("give a list of servers or of their ids, as in shun([2, 3])")
+        self._shunned = tuple(each.server_id if isinstance(each, Server) else each for each in server_ids)
         if self.is_running:
             self.run(partial(_shun, server_ids=self._shunned))
 
