@@ -21,6 +21,12 @@ def test_help_names_every_command_and_gives_an_example(
     assert "zkstore put /hello world" in text
 
 
+def test_help_begins_with_a_dozen_commands_for_every_day(capsys: pytest.CaptureFixture[str]) -> None:
+    assert cli.main(["--help"]) == 0
+    heading, *lines = capsys.readouterr().out.split("\n\n")[2].splitlines()
+    assert (heading, len(lines)) == ("Every day:", 12)
+
+
 def test_without_a_command_the_help_comes_with_the_exit_code_of_wrong_usage(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
@@ -40,15 +46,15 @@ def test_help_with_a_command_is_that_command_s_help(capsys: pytest.CaptureFixtur
         cli.main(["help", "backup"])
     assert capsys.readouterr().out.startswith("usage: zkstore backup ")
     assert cli.main(["help", "bakup"]) == 2
-    assert "did you mean backup?" in capsys.readouterr().err
+    assert "zkstore backup --help" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(
     ("typed", "advice"),
     [
-        ("compact", "`scrub --compact`"),
-        ("defrag", "`scrub --compact`"),
-        ("repair", "`verify DIR`"),
+        ("compact", "zkstore scrub --compact"),
+        ("defrag", "zkstore scrub --compact"),
+        ("repair", "zkstore verify DIR"),
         ("shell exists /a", "did you mean stat?"),
         ("inspect a diff b", "zkstore diff a b"),
         ("inspect ls data /app", "zkstore inspect data ls /app"),
@@ -60,29 +66,26 @@ def test_a_guess_leads_to_the_right_command(typed: str, advice: str, capsys: pyt
     assert advice in capsys.readouterr().err
 
 
-def test_an_unknown_command_is_refused_in_one_line(capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_unknown_command_is_refused_with_a_line_to_copy(capsys: pytest.CaptureFixture[str]) -> None:
     assert cli.main(["sevre"]) == 2
-    captured = capsys.readouterr()
-    assert captured.out == ""
-    assert captured.err.startswith("zkstore: unknown command 'sevre'; did you mean serve?")
-    assert captured.err.count("\n") == 1
+    assert capsys.readouterr() == ("", "zkstore: unknown command 'sevre'.\nDid you mean serve?\n  zkstore serve\n")
 
 
 @pytest.mark.parametrize(
     ("typed", "meant"),
     [
-        ("-v", "--version?"),
-        ("start", "serve?"),
-        ("zkCli.sh", "shell?"),
-        ("stat", "`shell stat`?"),
-        ("deleteall", "`shell deleteall`?"),
+        ("-v", "--version"),
+        ("start", "serve"),
+        ("zkCli.sh", "shell"),
+        ("stat", "shell stat /a"),
+        ("deleteall", "shell deleteall /a"),
     ],
 )
 def test_the_arguments_of_zookeepers_scripts_are_understood(
     typed: str, meant: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert cli.main([typed, "/a"]) == 2
-    assert capsys.readouterr().err == f"zkstore: unknown command {typed!r}; did you mean {meant}\n"
+    assert capsys.readouterr().err.splitlines()[2] == f"  zkstore {meant}"
 
 
 @pytest.mark.parametrize("name", sorted(cli.COMMANDS))

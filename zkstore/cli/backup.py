@@ -11,7 +11,10 @@ from pathlib import Path
 from socket import gethostname
 from typing import Any, BinaryIO, Final
 
-from zkstore.cli.common import credentials, live_source, server_options, terminal, tls_flags
+import trio
+
+from zkstore.cli.common import credentials, live_source, server_options, terminal, tls_flags, znode_slips
+from zkstore.cli.common.connecting import client_of
 from zkstore.cli.common.copying import SOURCE_HELP, add_allow_stale, open_for_copy, stale_text
 from zkstore.cli.common.parsing import Parser, byte_count, positive
 from zkstore.cli.common.progress import progress_to_stderr
@@ -86,10 +89,15 @@ _ATTEMPTS: Final = 3
 _RETRIES_FOR_ROOM: Final = 2
 """The extra attempts with --keep, whose rotation raises RetryError if the new backup did not fit on the disk."""
 
+_VERBS: Final = ("list", "ls", "status", "show", "create", "verify", "restore", "prune", "delete")
+"""Subcommands of other tools. `zkstore backup list` must not write a backup named `list`."""
+
 
 def main(arguments: list[str]) -> int:
     parser = _parser()
     options = parser.parse(arguments)
+    if arguments[0] in _VERBS and not Path(arguments[0]).exists():
+        parser.error(f"it has no subcommands; for a file named {arguments[0]}, write ./{arguments[0]}")
     options.finds_server = options.source is None and options.server is None
     is_directory = options.file.endswith(("/", "/."))
     options.file = Path(options.file)
@@ -243,6 +251,8 @@ def _write(
 ) -> BackupSummary:
     live_source.refuse_login_for_files(options.source, options)
     with open_for_copy("backup", options, report, must_be_current=bool(rotation)) as (source, zxid):
+        if _may_be_znode(options) and znode_slips.is_znode_of(source, zxid, options.file):
+            raise _znode_refusal(options.file)
         if options.at is None and (why := why_stopped_member_lags(source.info)):
             report.warn(why)
         if options.history and source.info.is_apaches and source.info.has_segments:
@@ -265,6 +275,8 @@ def _write(
 def _write_remote(
     options: argparse.Namespace, report: Report, rotation: Rotation | None, progress: Callable[[str], None]
 ) -> BackupSummary:
+    if _may_be_znode(options) and trio.run(_is_znode_on_server, options):
+        raise _znode_refusal(options.file)
     check = _room_check(options.file, rotation)
     if options.finds_server:
         check = live_source.beside_local_server(check)
@@ -280,6 +292,26 @@ def _write_remote(
     if result.unrecorded is not None:
         terminal.print_error(f"{_UNRECORDED}: {result.unrecorded}")
     return result.written
+
+
+def _may_be_znode(options: argparse.Namespace) -> bool:
+    """A name with an ending such as .zkb is a file's, so a scheduled backup is never held up by a look at the tree."""
+    return not options.keep and not options.file.suffix and znode_slips.may_be_znode(options.file)
+
+
+async def _is_znode_on_server(options: argparse.Namespace) -> bool:
+    with suppress(ZkStoreError):  # The backup itself reports why it cannot read.
+        async with client_of(options.server, options, read_only=options.allow_stale) as client:
+            return await client.exists(str(options.file)) is not None
+    return False
+
+
+def _znode_refusal(file: Path) -> StorageError:
+    return znode_slips.refusal(
+        file,
+        f"A backup always has the whole tree; name its file, such as {file.name}.zkb. `zkstore restore` with --subtree"
+        " later puts one subtree back",
+    )
 
 
 def _summary(out: str, written: BackupSummary) -> dict[str, Any]:

@@ -16,7 +16,7 @@ from zkstore.cli.common.parsing import Parser
 from zkstore.client.connect_string import PORT
 from zkstore.errors import ConfigError, StorageError
 from zkstore.provisioning import wheels
-from zkstore.provisioning.folder import BROWSER, PROMETHEUS, Folder, client_folder, opened
+from zkstore.provisioning.folder import BROWSER, PROMETHEUS, Folder, client_folder, has_ensemble, opened
 from zkstore.provisioning.inventory import PODS, PROGRAM, SUPER, Inventory, parse_host
 from zkstore.provisioning.keys import FORMER_LOGIN, LOGIN
 from zkstore.provisioning.server_files import DEPLOYER
@@ -40,6 +40,7 @@ examples:
   zkstore init --rotate secret password
   zkstore init --kubernetes default
 """
+_LIFETIME: Final = timedelta(days=730)
 _LIFETIME_DAYS_MAX: Final = 3650
 # Apple's systems refuse a server certificate that is valid for more than 825 days. Ours are backdated by one day.
 _APPLES_LIFETIME_MAX: Final = timedelta(days=824)
@@ -59,7 +60,7 @@ def main(arguments: list[str]) -> int:
         aliases = _hosts(options.alias)
         new = _new_inventory(options) if is_new else None
         program = wheels.read(options.wheels) if options.wheels else None
-        with opened(options.dir, new, options.valid_for, recovers=options.recover) as folder:
+        with opened(options.dir, new, options.valid_for or _LIFETIME, recovers=options.recover) as folder:
             folder.inventory.aliases = list(dict.fromkeys([*folder.inventory.aliases, *aliases]))
             _set_program(folder, options, program, is_new)
             _change(folder, options)
@@ -74,14 +75,33 @@ def main(arguments: list[str]) -> int:
 def _check_mode(parser: Parser, options: argparse.Namespace, *, is_new: bool) -> None:
     """Exit with a usage error unless the options ask for one of: a new ensemble, a change, or a recovery."""
     later = [f"--{name}" for name in _LATER if getattr(options, name)]
+    if options.hosts and options.hosts[0] in _LATER:
+        parser.error(f"{options.hosts[0]} would name a new host; did you mean --{options.hosts[0]}?")
     if is_new and later:
         parser.error(f"{later[0]} is for an ensemble that exists; do not name its hosts again")
     if options.recover and (is_new or later):
         parser.error("--recover finds the hosts in the servers' files; make other changes in a separate run")
-    if not is_new and (options.plain_port or options.program):
-        parser.error("--plain-port and --program are only for a new ensemble; later, edit the servers' files")
+    if not is_new or has_ensemble(options.dir):
+        _refuse_options_for_new(parser, options)
     if not (is_new or later or options.recover or options.client or options.alias or options.wheels):
+        if options.valid_for:
+            parser.error("--valid-for is for new certificates; add --renew to replace all, or --client NAME")
         parser.error("name the hosts of a new ensemble, such as zk1 zk2 zk3; or use --add, --client or --renew")
+
+
+def _refuse_options_for_new(parser: Parser, options: argparse.Namespace) -> None:
+    """Exit with a usage error that says which setting does the same for an ensemble that exists."""
+    if options.plain_port:
+        parser.error(
+            f"--plain-port is only for a new ensemble. In one that exists, add the line clientPort={PORT} to the"
+            f" zoo.cfg of each server's folder in {options.dir}, and deploy. Anybody who reaches that port can list /,"
+            " and use each znode whose ACL is open"
+        )
+    if options.program:
+        parser.error(
+            "--program is only for a new ensemble. In one that exists, `zkstore init --upgrade` or --wheels DIR gives"
+            " the servers another release; see `zkstore manual upgrade`"
+        )
 
 
 def _check_combinations(parser: Parser, options: argparse.Namespace) -> None:
@@ -214,7 +234,9 @@ def _closing_notes(folder: Folder, options: argparse.Namespace) -> Iterator[str]
         yield f"Each server takes super's new password at its restart. It is in {folder.path / LOGIN}."
         if not folder.inventory.namespace:
             yield f"Until then, log in with --auth-file {quote(str(folder.path / FORMER_LOGIN))}."
-    if options.valid_for > _APPLES_LIFETIME_MAX:
+    if options.valid_for and not folder.has_new_certificates:
+        yield "--valid-for had no effect, because this run has issued no certificate. --renew replaces all of them."
+    elif options.valid_for and options.valid_for > _APPLES_LIFETIME_MAX:
         yield f"Apple's systems refuse a server's certificate that is valid for more than {_APPLES_LIFETIME_MAX.days}d."
     yield from (f"warning: {text}." for text in dict.fromkeys(folder.warnings))
 
@@ -308,9 +330,8 @@ def _parser() -> Parser:
     parser.add_argument(
         "--valid-for",
         type=_lifetime,
-        default="730d",
         metavar="DURATION",
-        help="how long the certificates of this run last (default: %(default)s)",
+        help=f"how long the certificates of this run last (default: {_LIFETIME.days}d)",
     )
     parser.add_argument(
         "--wheels",

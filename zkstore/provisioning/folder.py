@@ -39,6 +39,11 @@ def client_folder(name: str) -> str:
     return f"client-{name}"
 
 
+def has_ensemble(path: Path) -> bool:
+    """Return whether `zkstore init` has written an ensemble into this folder."""
+    return os.path.lexists(path / _INVENTORY)
+
+
 @contextmanager
 def opened(path: Path, new: Inventory | None, lifetime: timedelta, *, recovers: bool = False) -> Iterator[Folder]:
     """Open and lock an ensemble's folder. With `new`, create the folder for that inventory.
@@ -251,6 +256,11 @@ class Folder:
     def has_new_settings(self) -> bool:
         """Whether this run changes a zoo.cfg, so that a server must restart."""
         return any(name.endswith("/zoo.cfg") for name in self._files.pending)
+
+    @property
+    def has_new_certificates(self) -> bool:
+        """Whether this run issues a certificate for a server or a client."""
+        return any(name.endswith(("/server.pem", "/client.pem")) for name in self._files.pending)
 
     @property
     def enforces_revocations(self) -> bool:

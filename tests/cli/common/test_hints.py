@@ -39,16 +39,16 @@ def run(capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pytest.
     ("typed", "way"),
     [
         ("init localhost --out one", "did you mean --output?"),
-        ("pull /shop config", "`follow PATH DIR --once`"),
-        ("clients", "`top --clients`"),
+        ("pull /shop config", "zkstore follow /shop config --once"),
+        ("clients", "zkstore top --clients"),
         ("prune snaps", "Delete nothing in a data directory"),
         ("snapshot list", "zkstore inspect DIR snapshots"),
         ("config set log-level debug", "restart the server"),
-        ("config", "`zkstore shell config`"),
-        ("list /app", "ls for znodes"),
+        ("config", "zkstore shell config"),
+        ("list /app", "zkstore ls /app"),
         ("restart --rolling", "--ok-to-stop"),
         ("repair data", "--repair-to NEWDIR"),
-        ("resume", "choose from serve"),
+        ("resume", "zkstore manual resume"),
         ("serve --password x", "--require-sasl true"),
         ("serve --session-timeout 5", "--help-all explains --session-timeout-ms-m"),
         ("status --path /a", "it has --help, "),
@@ -56,8 +56,14 @@ def run(capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pytest.
         ("crash-test . --fault disk-full", "Server.disk_full()"),
         ("crash-test -- python app.py", "zkstore sweep -- COMMAND"),
         ("backup a b --path /app", "whole tree"),
-        ("inspect a export /app --format json", "`zkstore export --format jsonl a -`"),
+        ("inspect a export /app --format json", "zkstore export --format jsonl a -"),
         ("inspect a restore /app", "zkstore restore a NEWDIR"),
+        ("init upgrade", "did you mean --upgrade?"),
+        ("init --valid-for 90d", "add --renew"),
+        ("init --plain-port", "clientPort=2181"),
+        ("follow config /shop", "PATH comes first"),
+        ("ls /a --recursive", "zkstore ls -R /a"),
+        ("tree /a -L 2", "did you mean --depth?"),
         ("backup snaps/", "names a directory"),
     ],
 )
@@ -74,6 +80,19 @@ def test_data_in_the_place_of_settings_is_restored_as_advised(run: Run, source: 
     assert _explain(error, Path("NEWDIR")).endswith("`--data-dir NEWDIR`")
     Path("zoo.cfg").write_text("clientPort=x")
     assert _explain(error, Path("zoo.cfg")) == "wrong settings"
+
+
+def test_a_word_like_a_subcommand_names_a_backup_only_as_a_path(run: Run) -> None:
+    assert "write ./list" in run("backup list a.zkb", 2)
+    run("backup apache ./list")
+    run("backup list a.zkb")
+
+
+def test_init_says_which_option_does_nothing_for_an_ensemble_that_exists(run: Run) -> None:
+    run("init zk1 --plain-port --program /opt/zkstore")
+    assert "clientPort=2181" in run("init zk1 --plain-port", 2)
+    assert "--valid-for had no effect" in run("init --upgrade --valid-for 90d")
+    assert "--valid-for had no effect" not in run("init --client shop --valid-for 90d")
 
 
 def test_a_folder_of_backups_leads_to_one_of_them(run: Run) -> None:

@@ -59,7 +59,7 @@ def test_every_command_has_help(name: str) -> None:
 @pytest.mark.parametrize(
     ("arguments", "words"),
     [
-        (["frobnicate"], "unknown command 'frobnicate'; choose from summary, ls,"),
+        (["frobnicate"], "unknown command 'frobnicate'.\nTo list the commands:\n  zkstore inspect --help"),
         (["get"], "the following arguments are required: ZNODE"),
         (["ls", "--limit", "-1"], "argument --limit: '-1' is no whole number"),
         (["top", "--by", "colour"], "--by"),

@@ -66,6 +66,20 @@ def test_put_takes_a_dash_for_a_mistaken_pipe(run, tmp_path):
     assert run("get /a --raw") == "-"
 
 
+def test_put_takes_an_at_sign_before_a_files_name_for_a_mistake(run, tmp_path):
+    (tmp_path / "file").touch()
+    assert f"zkstore put /a --file {tmp_path}/file" in run(f"put /a @{tmp_path}/file", 2)
+    for words in (f"-- @{tmp_path}/file", "@daily", "@" + "x" * 300):
+        run(f"put /a {words}")
+        assert run("get /a --raw") == words.removeprefix("-- ")
+
+
+def test_locks_shows_a_holder_as_the_shell_does(run, server):
+    with connect_blocking(server.address) as client, client.lock("/locks/job", name="nightly"):
+        assert "nightly" in run("locks")
+        assert run("locks /locks --json") == run("shell locks /locks --json")
+
+
 def test_put_opens_nothing(run):
     run(f"put /private/a 1 --acl auth::cdrwa {ANN}")
     run(f"put /private/b/c 2 {ANN}")
@@ -114,8 +128,8 @@ def test_a_value_never_names_a_server_or_a_file(run, command, value):
     ("line", "way"),
     [
         ("shell rm /a", "did you mean delete?"),
-        ("del /a", "`shell delete`"),
-        ("shell cp /a /b", "zkstore put TO --file -"),
+        ("del /a", "zkstore shell delete /a"),
+        ("shell cp /a /b", "/b --file -"),
         ("shell multi", "zkstore push"),
         ("shell edit /a", "--file FILE"),
         ("shell get /a --server", "expected one argument"),

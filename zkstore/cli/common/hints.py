@@ -1,4 +1,4 @@
-"""What to tell a user who guesses a command or an option that zkstore lacks. It is imported only after such a guess.
+"""What to tell a user who guesses an option that a command lacks. It is imported only after such a guess.
 
 Every hint must be safe to follow word for word. So a similar name is offered only for a slip of one letter.
 """
@@ -7,55 +7,7 @@ from collections.abc import Collection, Iterable
 from difflib import SequenceMatcher
 from typing import Final
 
-_SUGGESTIONS: Final = {
-    **dict.fromkeys(("start", "start-foreground", "run", "server", "zkServer.sh"), "serve"),
-    **dict.fromkeys(("cli", "client", "connect", "zkCli", "zkCli.sh"), "shell"),
-    **dict.fromkeys(("-v", "-version", "--v"), "--version"),
-    **dict.fromkeys(("-help", "-?"), "--help"),
-    **dict.fromkeys(("slowlog", "hotkeys", "monitor"), "top"),
-    **dict.fromkeys(("man", "doc", "docs"), "manual"),
-    **dict.fromkeys(("ui", "web", "page", "open"), "link"),
-    **dict.fromkeys(("health", "info", "ruok", "srvr", "mntr"), "status"),
-    **dict.fromkeys(("-server", "--server"), "`shell --server`"),
-    **dict.fromkeys(("ban", "block", "deny"), "refuse"),
-    **dict.fromkeys(("unban", "unblock", "unlimit", "allow"), "lift"),
-    **dict.fromkeys(("setup", "install", "bootstrap", "cert", "certs"), "init"),
-    "throttle": "limit",
-    **dict.fromkeys(("leader", "move-leader", "transfer", "handover"), "lead"),
-    **dict.fromkeys(("balance", "shed"), "rebalance"),
-    "flock": "lock",
-    **dict.fromkeys(("upload", "upconfig"), "push"),
-    **dict.fromkeys(("pull", "download", "downconfig"), "`follow PATH DIR --once`"),
-    "completion": "--completion",
-    **dict.fromkeys(("rejoin", "resync", "wipe"), "reset"),
-    **dict.fromkeys(("compact", "compaction", "defrag", "vacuum"), "`scrub --compact`"),
-    **dict.fromkeys(("expire", "kick"), "end"),
-    **dict.fromkeys(("clients", "connections", "sessions", "cons", "who"), "`top --clients`"),
-    **dict.fromkeys(("ping", "ready", "healthcheck", "doctor", "ps", "members", "cluster", "stats"), "status"),
-    **dict.fromkeys(("service", "systemd", "deploy"), "init"),
-    **dict.fromkeys(("crash", "chaos", "test"), "`crash-test` for a server, or `sweep` for your program"),
-    **dict.fromkeys(("rollback", "revert"), "`undo` for a change, or `restore` for a backup"),
-    **dict.fromkeys(("dump", "convert"), "export"),
-    **dict.fromkeys(("wal", "txns"), "`inspect DIR log`"),
-    **{name: f"`inspect DIR {name}`" for name in ("find", "grep", "du", "segments", "blame")},
-    **dict.fromkeys(("rm", "del", "remove"), "`shell delete`"),
-    "cat": "get",
-    "set": "put, or `shell set`",
-    "list": "ls for znodes, or `inspect DIR snapshots`",
-    "load": "`restore` for a backup, or `import` for JSON lines",
-    "compare": "diff",
-    "wait": "`status --wait 1m`",
-    "migrate": "`manual migrate`",
-    "exists": "`shell stat`",
-    "upgrade": "`manual upgrade`",
-}
-"""Commands that users of ZooKeeper and other tools type out of habit, and what to suggest instead."""
-
 _ROTATION: Final = "`zkstore backup --keep COUNT DIR FOLDER` adds a dated backup, and deletes all but the newest COUNT"
-_STOP: Final = (
-    "stop a server with Ctrl-C, `systemctl stop zkstore`, or `kill` and its process id, which is in the file `lock` of"
-    " its data directory while it runs"
-)
 _LOG: Final = "a server logs to stderr: start it with `2>> FILE`, or use `journalctl -u zkstore` under systemd"
 _PREVIEW: Final = "it only shows a preview, unless you add --apply"
 _SWEEP: Final = "to test your own program, use `zkstore sweep -- COMMAND`"
@@ -64,70 +16,40 @@ _ONE_SUBTREE: Final = (
     " one back with --subtree. To leave znodes out, filter the lines of `zkstore export --format jsonl SOURCE -`"
 )
 
-_COPY: Final = (
-    "`zkstore get --raw FROM | zkstore put TO --file -` copies a value, and `zkstore restore HOST:PORT --subtree FROM"
-    " --as TO --to HOST:PORT` a subtree"
-)
-_TXN: Final = "`zkstore push` writes a folder of files in one txn; for other txns, see `zkstore manual multi`"
-
-MISSING_SHELL_COMMANDS: Final = {
-    **dict.fromkeys(("cp", "copy"), _COPY),
-    **dict.fromkeys(("mv", "rename"), f"a znode cannot be renamed. {_COPY}"),
-    **dict.fromkeys(("multi", "txn"), _TXN),
-    "edit": "use the web UI (`zkstore link`), or `zkstore get --raw PATH > FILE` and `zkstore put PATH --file FILE`",
-}
-"""What users try on znodes that no command of the shell does, and the nearest way."""
-
-_MISSING_COMMANDS: Final = {
-    ("stop", "shutdown", "down"): _STOP,
-    ("kill",): f"`zkstore end` ends a session; {_STOP}",
-    ("restart", "rolling-restart"): (
-        f"{_STOP}. Then start it as before. In an ensemble, restart one server at a time, each after"
-        " `zkstore status --ok-to-stop ID --wait 5m` has succeeded"
-    ),
-    ("log", "logs", "tail"): f"{_LOG}. `zkstore inspect DIR log --tail 20` shows the last txns",
-    ("config", "conf", "settings", "reload", "log-level"): (
-        "to change a setting, restart the server with another flag or zoo.cfg; only certificates and users are reloaded"
-        " while it runs. `zkstore serve --help-all` lists the settings, and `curl localhost:8080/commands/conf` shows"
-        " the main ones of a running server. `zkstore shell config` shows the ensemble's members"
-    ),
-    ("metrics", "prometheus"): "a server has them on its HTTP port: `curl localhost:8080/metrics`",
-    ("user", "users", "passwd", "auth", "acl"): "`zkstore manual security` shows how to add users and ACLs",
-    ("check", "validate"): "`zkstore verify SOURCE` checks data, and `zkstore serve CONFIG --check` checks settings",
-    ("repair", "fsck", "recover"): (
-        "use `scrub` for running servers, or `verify DIR` for a stopped one. If a standalone server's data is damaged,"
-        " `zkstore verify DIR --repair-to NEWDIR` saves what is intact"
-    ),
-    ("snapshot", "snapshots", "snap", "save", "checkpoint", "backups"): """use one of these:
-  zkstore backup FILE             take a snapshot of your server, as a plain file that `ls` lists and `rm` deletes
-  zkstore inspect FILE            show what it holds
-  zkstore restore FILE NEWDIR     make a data directory of it
-  zkstore inspect DIR snapshots   list the snapshots that a server writes and deletes by itself
-"""
-    + _ROTATION,
-    ("prune", "purge", "clean", "cleanup", "gc", "rotate", "zkCleanup.sh"): (
-        f"backups are plain files, which `rm` deletes. {_ROTATION}. Delete nothing in a data directory: the server"
-        " purges its own snapshots and log, and `zkstore scrub --compact` gives the disk space back"
-    ),
-}
-"""Tasks that no single command does, and the nearest way."""
+_WHOLE_SUBTREE: Final = "`tree` shows all paths below a znode, and `grep . ZNODE` their values"
 
 _EQUIVALENT_OPTIONS: Final = {
     **dict.fromkeys(("p", "port"), ("--client-port", "--server")),
     **dict.fromkeys(("d", "dir", "data", "directory", "datadir"), ("--data-dir", "--dir")),
     **dict.fromkeys(("bind", "listen", "address", "ip"), ("--client-host", "--server")),
-    **dict.fromkeys(("s", "host", "hosts", "servers", "endpoints", "zookeeper"), ("--server",)),
+    **dict.fromkeys(("s", "host", "hosts", "servers", "endpoint", "endpoints", "zookeeper"), ("--server",)),
+    **dict.fromkeys(("http-addr", "addr", "url", "connect", "bootstrap-server"), ("--server",)),
+    **dict.fromkeys(("context", "kubeconfig"), ("--profile",)),
+    **dict.fromkeys(("cacert", "ca-file", "ca-cert"), ("--ca",)),
+    **dict.fromkeys(("client-cert", "cert-file"), ("--cert",)),
+    **dict.fromkeys(("client-key", "key-file"), ("--key",)),
+    **dict.fromkeys(("dial-timeout", "command-timeout", "request-timeout", "t"), ("--timeout",)),
     **dict.fromkeys(("v", "vv", "verbose", "debug", "q", "quiet"), ("--log-level",)),
     **dict.fromkeys(("n", "nodes", "cluster", "replicas"), ("--ensemble", "--servers", "--limit")),
     **dict.fromkeys(("http-port", "web-port"), ("--admin-port",)),
-    **dict.fromkeys(("user", "password"), ("--auth",)),
+    **dict.fromkeys(("u", "user", "username", "password", "token"), ("--auth",)),
     **dict.fromkeys(("f", "overwrite"), ("--force",)),
-    **dict.fromkeys(("prefix", "subtree"), ("--path",)),
-    **dict.fromkeys(("time", "zxid", "as-of"), ("--at", "--duration")),
+    **dict.fromkeys(("prefix", "subtree", "key"), ("--path", "--recursive", "-R")),
+    **dict.fromkeys(("r", "R", "recurse", "recursive"), ("--recursive", "-R")),
+    **dict.fromkeys(("y", "yes", "commit", "execute", "confirm"), ("--apply", "--yes")),
+    **dict.fromkeys(("preview", "dryrun", "noop", "simulate"), ("--dry-run",)),
+    **dict.fromkeys(("L", "level", "max-depth", "maxdepth"), ("--depth",)),
+    **dict.fromkeys(("max", "max-count", "count", "lines", "head"), ("--limit",)),
+    **dict.fromkeys(("m", "message", "tag"), ("--label",)),
+    **dict.fromkeys(("prune", "mirror"), ("--delete",)),
+    **dict.fromkeys(("try", "nowait", "no-wait", "nonblocking", "nb"), ("--try-once",)),
+    **dict.fromkeys(("read", "reader"), ("--shared",)),
+    **dict.fromkeys(("old", "all-versions", "deleted", "past"), ("--history",)),
+    **dict.fromkeys(("time", "zxid", "as-of", "rev", "revision"), ("--at", "--duration", "--txn", "--from")),
     **dict.fromkeys(("repair", "fix"), ("--repair-to",)),
     **dict.fromkeys(("snapshot-every", "snapshot-period"), ("--snapshot-interval",)),
-    **dict.fromkeys(("o", "out"), ("--output",)),
-    "format": ("--json",),
+    **dict.fromkeys(("o", "out"), ("--output", "--format", "--json")),
+    **dict.fromkeys(("format", "output", "w", "write-out"), ("--json",)),
     "since": ("--from",),
     "until": ("--to", "--at"),
     "last": ("--tail",),
@@ -154,9 +76,26 @@ _MISSING_OPTIONS: Final[dict[str, dict[tuple[str, ...], str]]] = {
             "run `zkstore restore SOURCE NEWDIR` first, and serve it with `--data-dir NEWDIR`"
         ),
         ("read-only", "readonly"): "to browse data without changing it, use `zkstore inspect SOURCE web`",
+        ("dev", "memory", "in-memory"): "it needs no option for experiments; its data is always on disk, in --data-dir",
+        ("join", "peers", "initial-cluster", "retry-join"): (
+            "members are the server lines of a zoo.cfg, which `zkstore init` writes; see `zkstore manual ensemble`"
+        ),
         ("dry-run", "validate"): "--check checks the settings, and starts no server",
     },
-    "status": {("watch", "follow"): "`watch zkstore status` repeats it, and `zkstore top` shows the servers live"},
+    "status": {
+        ("watch", "follow"): "`watch zkstore status` repeats it, and `zkstore top` shows the servers live",
+        ("cluster", "all"): "it always shows all members of the ensemble",
+    },
+    "history": {
+        ("p", "patch", "diff"): "it always shows the values",
+        ("r", "R", "recursive", "prefix", "since", "from", "all"): (
+            "it shows one znode. `zkstore inspect HOST:PORT log --path PATH --from '1h ago'` shows a subtree's changes"
+        ),
+    },
+    "inspect PATH ls": {("r", "R", "recursive", "recurse", "prefix"): _WHOLE_SUBTREE},
+    "inspect PATH get": {("r", "R", "recursive", "recurse", "prefix"): _WHOLE_SUBTREE},
+    "follow": {("exec", "command", "cmd", "reload", "on-change"): "give the command last, after --"},
+    "lock": {("c", "command", "exec"): "give the command last, after --", ("x", "exclusive"): "that is the default"},
     "crash-test": {
         ("kills", "crashes", "rounds", "iterations", "runs", "count"): "it kills again and again until --duration ends",
         ("seed", "failpoint"): (
@@ -210,17 +149,6 @@ EXTRA_ARGUMENTS: Final = {"crash-test": _SWEEP}
 """What a user may have wanted who gives a command too many arguments."""
 
 
-def for_command(name: str, commands: Collection[str], shell_commands: Collection[str]) -> str:
-    """Return the advice for the unknown command `name`."""
-    if way := _look_up(name, _MISSING_COMMANDS) or MISSING_SHELL_COMMANDS.get(name):
-        return way
-    if near := _SUGGESTIONS.get(name) or (f"`shell {name}`" if name in shell_commands else _mistyped(name, commands)):
-        return f"did you mean {near}?"
-    if name.startswith("-"):
-        return "the command comes first, then its options: zkstore COMMAND [ARGUMENTS]"
-    return f"choose from {', '.join(commands)}. `zkstore --help` explains them"
-
-
 def for_option(command: str, name: str, known: Collection[str], listed: Collection[str]) -> str:
     """Return the advice for the unknown option `name`. `listed` are those of the `known` options that --help shows."""
     bare = name.lstrip("-")
@@ -229,7 +157,7 @@ def for_option(command: str, name: str, known: Collection[str], listed: Collecti
     equivalents = [each for each in (f"--{bare}", *_EQUIVALENT_OPTIONS.get(bare, ())) if each in known]
     if not equivalents and bare in ("V", "v", "version"):
         return "`zkstore --version` prints the version"
-    if near := equivalents[0] if equivalents else _mistyped(bare, known):
+    if near := equivalents[0] if equivalents else mistyped(bare, known):
         return f"did you mean {near}?"
     related = [each for each in known if set(bare.split("-")) <= set(each.split("-"))]
     if related and "--help-all" in known:
@@ -241,7 +169,7 @@ def _look_up(name: str, ways: dict[tuple[str, ...], str]) -> str:
     return next((way for names, way in ways.items() if name in names), "")
 
 
-def _mistyped(typed: str, names: Iterable[str]) -> str:
+def mistyped(typed: str, names: Iterable[str]) -> str:
     """Return the name that `typed` misses by a slip, such as a wrong, missing or swapped letter, or ""."""
     typed = typed.lower().replace("_", "-")
     near = []

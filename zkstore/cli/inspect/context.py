@@ -21,6 +21,7 @@ class Context(NamedTuple):
         reopen: opens the source again, without unpacking or scanning anything twice.
         options: what the user has typed, and nothing else.
         asked_ms: the time from which "2h ago" counts on later pages.
+        is_of_server: whether the source is a temporary backup of a running server.
     """
 
     command: str
@@ -29,6 +30,7 @@ class Context(NamedTuple):
     options: argparse.Namespace
     screen: Screen
     asked_ms: int
+    is_of_server: bool
 
     def print_next_page_hint(self, cursor: str) -> None:
         """Print the last line of a page of output, which says how to continue after `cursor`."""

@@ -69,7 +69,8 @@ def main(arguments: list[str]) -> int:
     options = parser.parse(arguments[:end])
     command = arguments[end + 1 :]
     if options.misplaced or not command:
-        parser.error("give the lock's path, then --, then the command")
+        parser.error("give the lock's path, then --, then the command, as in `zkstore lock /locks/job -- ./job.sh`")
+    options.path = parser.znode_path(options.path)
     try:
         client = connect(
             options.server,

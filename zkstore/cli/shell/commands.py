@@ -14,7 +14,7 @@ from zkstore.cli.shell.syntax import FILE, Command, CommandLine, UsageError, spl
 from zkstore.errors import ClientError, ZkStoreError
 from zkstore.model.escaping import escape_line
 from zkstore.version import VERSION
-lazy from zkstore.cli.common.hints import MISSING_SHELL_COMMANDS
+lazy from zkstore.cli.common import guesses
 lazy from zkstore.cli.shell import recipes
 lazy from zkstore.cli.shell.live_shell import LiveShell
 
@@ -60,7 +60,7 @@ async def _quit(shell: Shell, line: CommandLine) -> CommandResult:
 async def _help(shell: Shell, line: CommandLine) -> CommandResult:
     if not line.words:
         return CommandResult(help_pages.overview(COMMANDS), sorted(COMMANDS))
-    command = _find_command(line.word(0))
+    command = _find_command(shell, [line.word(0)])
     return CommandResult(help_pages.explanation(command), help_pages.explanation_value(command))
 
 
@@ -72,8 +72,8 @@ async def _history(shell: Shell, line: CommandLine) -> CommandResult:
     if line.words:
         path = quote(escape_line(line.word(0)))
         raise UsageError(
-            f"history lists the shell's last commands. For a znode's history, run `zkstore inspect DIR history {path}`"
-            f" on a server. `zkstore undo {path}` shows its last change"
+            f"history lists the shell's last commands. For a znode's history, run `zkstore history {path}`."
+            f" `zkstore undo {path}` shows its last change"
         )
     start = max(0, len(shell.history) - HISTORY_LINES)
     lines = [f"{number} - {entry}" for number, entry in enumerate(shell.history[start:], start)]
@@ -157,21 +157,22 @@ def file_of(words: list[str]) -> str | None:
     return None
 
 
-def _find_command(name: str) -> Command:
+def _find_command(shell: Shell, words: list[str]) -> Command:
+    name = words[0]
     if name in COMMANDS:
         return COMMANDS[name]
-    if way := MISSING_SHELL_COMMANDS.get(name):
-        raise UsageError(f"Command not found {name}; {way}")
-    near = next((known for known in COMMANDS if known.lower() == name.lower()), None)
+    problem = f"Command not found {escape_line(name)}"
+    near = _REPLACEMENTS.get(name) or next((known for known in COMMANDS if known.lower() == name.lower()), None)
+    if not near and (hint := guesses.for_task(["--server", shell.servers, *words])):
+        raise UsageError(f"{problem}. These lines are for your system's shell.\n{hint}")
     near = near or next(iter(difflib.get_close_matches(name, COMMANDS, n=1, cutoff=_SIMILARITY_CUTOFF)), None)
-    near = _REPLACEMENTS.get(name, near)
-    advice = f"did you mean {near}?" if near else "`help` lists the commands"
-    raise UsageError(f"Command not found {escape_line(name)}; {advice}")
+    advice = f"did you mean {near}?" if near else "`help` lists the commands, and `zkstore --help` the other tools"
+    raise UsageError(f"{problem}; {advice}")
 
 
 async def run(shell: Shell, words: list[str]) -> CommandResult:
     """Run one command. Raises UsageError, or any of the client's errors."""
-    command = _find_command(words[0])
+    command = _find_command(shell, words)
     if help_pages.wants_help(words[1:]):
         words = ["help", command.name]
         command = COMMANDS["help"]

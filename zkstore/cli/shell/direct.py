@@ -1,10 +1,12 @@
 """The shell's commands that also run without the word `shell`, such as `zkstore get`."""
 
+from pathlib import Path
+
 from zkstore.cli.common.parsing import Parser
 from zkstore.cli.shell import program
 from zkstore.cli.shell.commands import COMMANDS
 from zkstore.cli.shell.help_pages import PAGES, wants_help
-from zkstore.cli.shell.syntax import Command, UsageError
+from zkstore.cli.shell.syntax import FILE, Command, CommandLine, UnknownOptionError, UsageError
 
 
 def main(arguments: list[str]) -> int:
@@ -12,18 +14,32 @@ def main(arguments: list[str]) -> int:
     name, *rest = arguments
     command = COMMANDS[name]
     parser = _parser(command)
+    parser.typed = rest
     own, others = command.separate(rest, program.option_arities(parser), takes_unknown=True)
     if wants_help(rest):
         _describe_options(parser, command)
         others = ["--help"]
+    parser.other_options = (*command.flags, *command.value_options)
     options = parser.parse(others)
     try:
-        command.parse(own)
+        line = command.parse(own)
+    except UnknownOptionError as error:
+        parser.error(parser.unknown_option(error.option.partition("=")[0]))
     except UsageError as error:
         problem = str(error).removeprefix(f"{name} {command.usage}").strip()
-        parser.error(problem or "an argument is missing")
+        parser.error(problem or f"an argument is missing, as in `zkstore {PAGES[name].example}`")
+    _refuse_slips(parser, line, own)
     options.command = [name, *own]
     return program.run(options)
+
+
+def _refuse_slips(parser: Parser, line: CommandLine, own: list[str]) -> None:
+    """Exit with a usage error for a key or a value that is written as other stores take it."""
+    if line.words and (path := parser.znode_path(line.word(0))) != line.word(0):
+        parser.error(f"a path does not end with a slash; did you mean {path}?")
+    value = line.word(1)
+    if value.startswith("@") and "--" not in own and Path(value[1:]).is_file():  # consul and curl would read the file.
+        parser.error(f"{value} names a file; use {FILE} for its content, or put -- before it to store this word")
 
 
 def _parser(command: Command) -> Parser:

@@ -48,6 +48,14 @@ class UsageError(ZkStoreError):
     """An invalid command line."""
 
 
+class UnknownOptionError(UsageError):
+    """A command line with an option that its command lacks."""
+
+    def __init__(self, option: str) -> None:
+        super().__init__(f"Unrecognized option: {option}")
+        self.option = option
+
+
 class CommandLine(NamedTuple):
     """A command's parsed arguments: its flags, its option values, and its positional words.
 
@@ -224,7 +232,9 @@ class Command(NamedTuple):
             if options[-1] in self.value_options:
                 return [*options, argument[end:]] if argument[end:] else options
             if options[-1] not in self.flags:
-                raise UsageError(f"Unrecognized option: {argument}{self._advice(name)}")
+                if advice := self._advice(name):
+                    raise UsageError(f"Unrecognized option: {argument}{advice}")
+                raise UnknownOptionError(argument)
         return options
 
     def _advice(self, option: str) -> str:

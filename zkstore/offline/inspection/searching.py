@@ -1,13 +1,17 @@
-"""Finding znodes by their paths or their data."""
+"""Finding znodes by their paths or their data, in one tree or in the whole history."""
 
 import fnmatch
 import re
 from collections.abc import Callable, Iterator
-from typing import Final
+from typing import Final, NamedTuple
 
 from zkstore.errors import StorageError
+from zkstore.model import record as records
+from zkstore.model import txns
 from zkstore.model.integers import unpack_int32
-from zkstore.model.paths import name_of
+from zkstore.model.paths import is_at_or_below, name_of
+from zkstore.offline.inspection import txn_listing
+from zkstore.offline.inspection.source import Source
 from zkstore.offline.inspection.tree_usage import ProgressCounter
 from zkstore.offline.inspection.view import View
 
@@ -15,6 +19,14 @@ _WILDCARD: Final = re.compile(r"[*?\[]")
 _BYTE_ESCAPE: Final = r"\x"
 
 Matches = Callable[[bytes], object]
+
+
+class Write(NamedTuple):
+    """A value that a znode has had, and the zxid at which it got that value."""
+
+    zxid: int
+    path: bytes
+    data: bytes | None
 
 
 def path_matcher(pattern: str, *, is_regex: bool = False, ignores_case: bool = False) -> Matches:
@@ -62,6 +74,29 @@ def grep(
             if length >= 0 and matches(record[4 : 4 + length]):
                 yield path, record
         progress(len(rows))
+
+
+def writes(source: Source, below: bytes, up_to_zxid: int, progress: ProgressCounter) -> Iterator[Write]:
+    """Yield each value that the source holds for a subtree: first those that are older than the log, then the log's."""
+    start_zxid = source.info.start.zxid
+    seen: set[tuple[int, bytes]] = set()
+    # Only the trees up to the first that the log continues can have a value that no other tree or txn has.
+    for first_zxid, _ in source.info.reach:
+        if first_zxid > up_to_zxid:
+            break
+        for path, record in source.view(first_zxid).znodes(below):
+            zxid = records.stat_of(record).mzxid
+            if zxid <= start_zxid and (zxid, path) not in seen:
+                seen.add((zxid, path))
+                yield Write(zxid, path, records.data_of(record))
+        if first_zxid >= start_zxid:
+            break
+
+    for zxid, txn in txn_listing.list_txns(source, start_zxid, up_to_zxid, path=below, progress=progress):
+        for part in txn.changes if isinstance(txn, txns.MultiTxn) else [txn]:
+            fields = txn_listing.fields_of(part)
+            if "data" in fields and is_at_or_below(fields["path"], below):
+                yield Write(zxid, fields["path"], fields["data"])
 
 
 def _matcher(pattern: str, flags: int) -> Matches:

@@ -37,6 +37,10 @@ _IMPORT_ADVICE: Final = (
     " or make a data directory of it with `zkstore import`"
 )
 _PATH_ADVICE: Final = "Name a data directory, one of its snapshots, or a backup"
+_ZNODE_ADVICE: Final = (
+    f"{_PATH_ADVICE}. If this is a znode, name its tree first, as in `zkstore inspect HOST:PORT tree /PATH` or"
+    " `zkstore diff FILE HOST:PORT --path /PATH`"
+)
 
 
 class SourceKind(Enum):
@@ -129,7 +133,7 @@ def _directory(path: Path, log_directory: Path | None) -> _Found:
 def _file(path: Path) -> _Found:
     if not file_status.exists(path):
         near = next((parent for parent in path.absolute().parents if file_status.is_dir(parent)), Path("/"))
-        advice = f"There is {near}, though. {_PATH_ADVICE}" if near != Path("/") else _PATH_ADVICE
+        advice = f"There is {near}, though. {_PATH_ADVICE}" if near != Path("/") else _ZNODE_ADVICE
         return _unusable(path, "there is no such file or directory", advice)
     if not file_status.is_file(path):
         return _unusable(path, "this is neither a directory nor an ordinary file", _PATH_ADVICE)

@@ -1,0 +1,231 @@
+"""A command of another tool is answered with at most three whole commands, which zkstore's own parsers accept."""
+
+import argparse
+import re
+import shlex
+from collections.abc import Callable, Sequence
+from pathlib import Path
+
+import pytest
+
+from zkstore import manual
+from zkstore.cli.common import guesses, tasks
+from zkstore.cli.common.parsing import Parser
+from zkstore.cli.inspect import hints as inspect_hints
+from zkstore.cli.main import main
+from zkstore.cli.shell import program as shell
+from zkstore.cli.shell.commands import COMMANDS as SHELL_COMMANDS
+from zkstore.cli.shell.help_pages import wants_help
+
+SAMPLES = {"SESSION": "0x100003a2b4c0007", "COUNT": "3", "ID": "2", "HOST:PORT": "127.0.0.1:1", "VERSION": "4"}
+"""What a user would fill in for the placeholders whose form the parsers check."""
+
+Lines = Callable[[str], list[str]]
+
+
+class ParsedError(Exception):
+    """Ends a command once its arguments are parsed."""
+
+
+@pytest.fixture
+def lines(capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Lines:
+    """Run a wrong guess, check each command that it is answered with, and return those commands."""
+    monkeypatch.chdir(tmp_path)
+
+    def lines(typed: str) -> list[str]:
+        assert exit_code(shlex.split(typed)) == 2
+        found = commands_in(capsys.readouterr().err)
+        assert 1 <= len(found) <= 3, typed
+        for line in found:
+            require_valid(line)
+        capsys.readouterr()
+        assert list(tmp_path.iterdir()) == []
+        return found
+
+    return lines
+
+
+def exit_code(arguments: list[str]) -> object:
+    try:
+        return main(arguments)
+    except SystemExit as leaving:
+        return leaving.code
+
+
+def commands_in(message: str) -> list[str]:
+    return re.findall(r"(?m)^  zkstore (.*)$", message)
+
+
+def require_valid(line: str) -> None:
+    """Parse each command of a line with its real parser, and run nothing."""
+    real_parse = Parser.parse
+
+    def parse(parser: Parser, arguments: Sequence[str]) -> argparse.Namespace:
+        options = real_parse(parser, arguments)
+        if not hasattr(options, "as_json"):  # The shell's commands have a second parser, which `run` calls.
+            raise ParsedError
+        return options
+
+    def run(options: argparse.Namespace) -> int:
+        if options.command and not wants_help(options.command):
+            SHELL_COMMANDS[options.command[0]].parse(options.command[1:])
+        raise ParsedError
+
+    for command in line.removesuffix(" > FILE").split(" | zkstore "):
+        words = [SAMPLES.get(word, word) for word in shlex.split(command)]
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(Parser, "parse", parse)
+            patch.setattr(shell, "run", run)
+            try:
+                assert exit_code(words) == 0, line  # --help and --version end before any parser returns.
+            except ParsedError:
+                continue
+
+
+@pytest.mark.parametrize("connection", [[], ["--endpoints=http://127.0.0.1:1", "--tls"]])
+def test_every_line_of_the_table_is_a_valid_command(connection: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
+    found = set()
+    for hint in set(guesses.HINTS.values()):
+        monkeypatch.setitem(guesses.HINTS, "sample", hint)
+        message = guesses.for_task(["sample", *connection])
+        assert 1 <= len(commands_in(message)) <= 3, hint
+        assert "{" not in message
+        found.update(commands_in(message))
+    for line in found:
+        require_valid(line)
+
+
+def test_every_page_that_the_table_names_exists() -> None:
+    for topic in set(re.findall(r"zkstore manual (\S+)", "\n".join(guesses.HINTS.values()))):
+        assert manual.find(topic), topic
+
+
+def test_no_phrase_has_two_hints() -> None:
+    phrases = [phrase for key in (*tasks.THINGS, *tasks.ACTIONS) for phrase in key.split(", ")]
+    assert sorted(phrases) == sorted(set(phrases))
+
+
+def test_no_line_of_the_table_applies_a_preview_or_deletes_a_subtree() -> None:
+    for line in commands_in("\n".join(guesses.HINTS.values())):
+        assert not {"--apply", "--overwrite", "--force"} & set(line.split())
+        if "deleteall" in line or "--subtree" in line:
+            assert line.endswith("--dry-run")
+
+
+@pytest.mark.parametrize(
+    ("typed", "meant"),
+    [
+        ("user add alice", "init --client alice"),
+        ("add user alice", "init --client alice"),
+        ("adduser alice", "init --client alice"),
+        ("create-user alice", "init --client alice"),
+        ("grant alice /shop", "access /shop --grant x509:CN=NAME:r"),
+        ("passwd alice", "access role:TEAM --new-password alice"),
+        ("acl /shop", "access /shop"),
+        ("replace zk3 zk4", "init --replace OLD NEW"),
+        ("upgrade", "init --upgrade"),
+        ("rollback /shop", "undo /shop"),
+        ("unlock locks/job", "locks /locks/job"),
+        ("env /shop/.env", "follow /shop/.env DIR --file -- COMMAND"),
+        ("kv put shop/name 'a b'", "put /shop/name 'a b'"),
+        ("kv put shop/conf @conf.json", "put /shop/conf --file conf.json"),
+        ("kv get -recurse shop/", "tree /shop --data"),
+        ("kv history /shop", "history /shop"),
+        ("set shop/threads=4", "put /shop/threads 4"),
+        ("set name value NX", "shell create /name value"),
+        ("config get /shop/threads", "get /shop/threads"),
+        ("config set log-level debug", "serve --help-all"),
+        ("del /shop --prefix", "shell deleteall /shop --dry-run"),
+        ("rm -f /shop/a", "shell delete /shop/a"),
+        ("member list -w json", "status"),
+        ("list members", "status"),
+        ("alter user bob", "digest bob"),
+        ("cluster upgrade", "init --upgrade"),
+        ("snapshot diff a.db b.db", "diff FILE 127.0.0.1:2181 --data"),
+        ("sys health", "status"),
+        ("set-data /a 1", "put /a 1"),
+        ("list-locks", "locks /"),
+        ("who-holds /locks/a", "locks /locks/a"),
+        ("reset --hard /shop", "undo /shop"),
+        ("snapshot save a.db", "backup a.db"),
+        ("snapshot restore a.db", "restore a.db NEWDIR"),
+        ("stat /a", "shell stat /a"),
+        ("help stat", "shell stat --help"),
+        ("--server 127.0.0.1:1 status --json", "status --server 127.0.0.1:1 --json"),
+        ("-v", "--version"),
+        ("-h 127.0.0.1 -p 1 ping", "status --server 127.0.0.1:1"),
+        ("frobnicate", "manual frobnicate"),
+        # Slips of the keyboard
+        ("sevre --host 127.0.0.1", "serve --host 127.0.0.1"),
+        ("hisotry /shop", "history /shop"),
+        ("reste data", "reset --help"),
+        ("rollbak /shop", "undo /shop"),
+        # Commands that exist, but not for this task
+        ("get shop --prefix", "tree /shop --data"),
+        ("get /shop -w json", "get /shop --json"),
+        ("get pods", "status"),
+        ("put /shop -f conf.json", "put /shop --file conf.json"),
+        ("lock list", "locks /"),
+        ("backup list", "inspect DIR snapshots"),
+        ("backup verify a.zkb", "verify a.zkb"),
+        ("shell blame /shop", "history --server localhost:2181 /shop"),
+        ("inspect search a.zkb postgres", "inspect a.zkb grep postgres"),
+        ("inspect a.zkb histroy /shop", "inspect a.zkb history /shop"),
+        ("inspect a.zkb /shop", "inspect a.zkb get /shop"),
+    ],
+)
+def test_a_guess_leads_to_a_command_with_the_users_own_words(lines: Lines, typed: str, meant: str) -> None:
+    assert meant in lines(typed)
+
+
+@pytest.mark.parametrize("word", [*inspect_hints.SYNONYMS, *inspect_hints.OWN_COMMANDS])
+def test_every_hint_of_inspect_is_a_valid_command(lines: Lines, word: str) -> None:
+    assert all("a.zkb" in line for line in lines(f"inspect a.zkb {word}"))
+
+
+@pytest.mark.parametrize("option", ["--endpoints 127.0.0.1:1", "-http-addr=127.0.0.1:1", "--server 127.0.0.1:1"])
+def test_a_line_acts_on_the_server_that_the_guess_has_named(lines: Lines, option: str) -> None:
+    assert lines(f"del /a {option}")[0] == "shell --server 127.0.0.1:1 delete /a"
+    assert lines(f"du /a {option}")[0] == "inspect 127.0.0.1:1 du /a"
+
+
+def test_a_line_with_an_address_follows_the_environment(lines: Lines, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("ZKSTORE_SERVER", "127.0.0.1:1")
+    assert lines("du")[0] == "inspect 127.0.0.1:1 du /"
+
+
+@pytest.mark.parametrize(
+    "typed",
+    [
+        "del /a --user me:secret",
+        "--auth=digest:me:secret status",
+        "bakup a --auth digest:me:secret",
+        "inspcet a --auth digest:me:secret",
+        "inspect a cat /b --auth=digest:me:secret",
+    ],
+)
+def test_a_hint_has_no_password(typed: str, capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(typed.split()) == 2
+    message = capsys.readouterr().err
+    assert "secret" not in message
+    assert "..." in message
+
+
+def test_the_users_text_stays_one_word(lines: Lines) -> None:
+    value = "$(date); {server} | zkstore x"
+    message = guesses.for_task(["set", "/a", value])
+    assert shlex.split(commands_in(message)[0]) == ["put", "/a", value]
+    assert lines("set /a 'one\n  zkstore reset data'") == ["put /a VALUE"]
+
+
+def test_a_hint_names_the_options_that_it_drops() -> None:
+    assert "leaves out your option cas" in guesses.for_task(["kv", "delete", "-cas", "a"])
+    assert "leaves out" not in guesses.for_task(["kv", "delete", "-recurse", "a"])
+
+
+@pytest.mark.parametrize(
+    "typed", ["get shop/a", "ls shop/a/", "get /shop/a/", "history shop/a", "undo shop/a", "lock shop/a -- true"]
+)
+def test_a_key_without_a_slash_leads_to_its_path(typed: str, capsys: pytest.CaptureFixture[str]) -> None:
+    assert exit_code(typed.split()) == 2
+    assert capsys.readouterr().err.endswith("did you mean /shop/a?\n")
