@@ -51,7 +51,7 @@ PINNED_LATER = {
 }
 """For the commands that pin their modules only if they may wait: the function that would wait, and their arguments."""
 
-NOT_PINNED = {"manual", "digest", "failpoints", "get", "put", "ls", "tree", "serve", "observe"}
+NOT_PINNED = {"manual", "digest", "failpoints", "get", "put", "ls", "tree", "locks", "serve", "observe"}
 """These end at once, but for the servers, which `server/runtime/test_late_imports.py` tests."""
 
 

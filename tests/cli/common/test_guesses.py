@@ -158,6 +158,8 @@ def test_no_line_of_the_table_applies_a_preview_or_deletes_a_subtree() -> None:
         # Slips of the keyboard
         ("sevre --host 127.0.0.1", "serve --host 127.0.0.1"),
         ("hisotry /shop", "history /shop"),
+        ("pussh config /shop", "push config /shop"),
+        ("getAlc /shop", "shell getAcl /shop"),
         ("reste data", "reset --help"),
         ("rollbak /shop", "undo /shop"),
         # Commands that exist, but not for this task

@@ -64,7 +64,7 @@ def test_two_pages_make_the_whole_list(made: Made, command: str) -> None:
 
 
 def test_a_command_before_the_path_is_put_right() -> None:
-    assert run(["du", "a b"])[2].endswith("the path comes first, then the command: zkstore inspect 'a b' du\n")
+    assert run(["du", "a b"])[2].endswith("the path comes first, then the command.\n  zkstore inspect 'a b' du\n")
 
 
 def test_the_summary_warns_of_what_a_server_would_warn_of(tmp_path: Path) -> None:

@@ -105,7 +105,7 @@ def for_command(typed: Sequence[str], commands: Mapping[str, str], shell_command
     if near := mistyped(name, [phrase for phrase in HINTS if phrase.isalpha()]):
         guess.words[0] = near
         return f"Did you mean {near}? {_look_up(guess, _any_phrase)}"
-    return _where_to_look(name, commands)
+    return _look_up(guess, _parts_of_phrase) or _where_to_look(name, commands)
 
 
 def for_task(typed: Sequence[str]) -> str:
@@ -225,12 +225,18 @@ def _any_phrase(guess: _Guess) -> Iterator[_Reading]:
             yield _thing(second) or second, later
         yield thing, later if second in _VERBS else arguments
     yield first.lower(), arguments
+
+
+def _parts_of_phrase(guess: _Guess) -> Iterator[_Reading]:
+    """Yield the readings that leave out an unknown part, as in `list-locks` or `sys health`."""
+    first, *arguments = guess.words
     if parts := _parts(first):
         yield from _two_words(_Guess([*parts, *arguments]))
-        # A verb says least, as in `list-locks`.
-        for part in sorted(reversed(parts), key=lambda each: each in _VERBS):
+        nouns = [part for part in reversed(parts) if part not in _VERBS]
+        for part in (*nouns, *parts):
             yield _thing(part) or part, arguments
-    yield _thing(second) or second, later  # An unknown word may stand before a known one, as in `sys health`.
+    if arguments:
+        yield _thing(arguments[0]) or arguments[0], arguments[1:]
 
 
 def _thing_with_verb(word: str, verb: str, arguments: list[str]) -> Iterator[_Reading]:

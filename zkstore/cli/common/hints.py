@@ -174,7 +174,7 @@ def mistyped(typed: str, names: Iterable[str]) -> str:
     typed = typed.lower().replace("_", "-")
     near = []
     for name in names:
-        bare = name.lstrip("-")
+        bare = name.lstrip("-").lower()
         shared = sum(block.size for block in SequenceMatcher(None, typed, bare).get_matching_blocks())
         unshared = len(typed) + len(bare) - 2 * shared
         if typed[:1] == bare[:1] and unshared <= 2 < shared:
