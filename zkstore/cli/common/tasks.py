@@ -318,7 +318,7 @@ To find them by their paths:
 To show the size of each subtree:
   zkstore inspect {server} du {path:/}
 To show the largest znodes:
-  zkstore inspect {server} top
+  zkstore inspect {server} top --by data
 To count the znodes below one:
   zkstore shell getAllChildrenNumber {path:/}""",
     "watch, subscribe, psubscribe, sub, listen, notify, tail, stream, get -watch, get -follow": """\
@@ -539,7 +539,7 @@ To browse a backup or a data directory:
 To write a backup while the server runs:
   zkstore backup {1:FILE}""",
     "export, dump, convert": """\
-To print the whole tree as lines of JSON:
+To print the whole tree as lines of JSON, which hold the passwords of sessions too:
   zkstore export --format jsonl {server} -
 To print one subtree as JSON:
   zkstore tree {1:/} --data --json
