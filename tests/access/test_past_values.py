@@ -85,7 +85,7 @@ ROUTES: Final = {
         "POST /api/preview/take-back",
     ],
     Shows.FACTS: [
-        *named("GET", "/api/", "children recipe recipes largest reach moment txns deploys"),
+        *named("GET", "/api/", "children recipe recipes largest reach moment txns txn deploys"),
         "POST /api/take-back",
     ],
     Shows.DELETIONS: ["GET /api/gone"],

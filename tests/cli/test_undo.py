@@ -187,7 +187,7 @@ def test_a_txn_whose_znodes_were_changed_since_is_refused(
     for asked in (["--apply"], []):
         assert undo.main([str(server.data_dir), "--txn", zxid, *to(server), *asked]) == 1
         errors = capsys.readouterr().err
-        assert "/app/a was changed: version 2, not 1; " in errors
+        assert "/app/a was changed: its data was last written at 0x" in errors
     assert client.get("/app/a")[0] == b"3"
     zxid = hex(client.set("/app/a", b"4").mzxid)
     client.delete("/app/a")

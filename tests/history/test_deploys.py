@@ -228,7 +228,7 @@ async def test_a_real_write_beside_a_record_is_listed_and_undone(shop: Shop) -> 
     assert f"is --txn {shop.web.web_ui.app.trees.end_zxid:#x}" in (await shop.undo("--subtree", "/shop"))[1]
 
 
-async def test_only_the_reports_that_answer_a_deploy_are_hidden(shop: Shop) -> None:
+async def test_only_the_reports_with_news_are_listed(shop: Shop) -> None:
     path, report = "/hosts/member_1", Report("/shop", 0, "", "web1", "one")
     await shop.client.create(path, report.encode(), ephemeral=True)
 
@@ -241,7 +241,7 @@ async def test_only_the_reports_that_answer_a_deploy_are_hidden(shop: Shop) -> N
     assert await is_listed(zxid=shop.second)
     assert not await is_listed(zxid=await shop.fail_trial())
     assert not await is_listed(zxid=await shop.push("third"))
-    assert await is_listed(zxid=(await shop.client.set("/shop/a", b"by hand")).mzxid)
+    assert not await is_listed(zxid=(await shop.client.set("/shop/a", b"by hand")).mzxid)
     assert not await is_listed(answer=Answer(1, Verdict.FAILED, "no"))
     assert not await is_listed(answer=None)
     assert await is_listed(zxid=await shop.push("fourth"), problem="the disk is full")

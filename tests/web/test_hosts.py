@@ -65,13 +65,16 @@ async def test_an_edit_and_a_trial_show(web: LiveWebUi) -> None:
 
 
 @pytest.mark.trio
-async def test_only_pushed_znodes_with_a_group_have_hosts(web: LiveWebUi) -> None:
-    await web.client.create("/app/shop/lock")
+async def test_only_what_reaches_the_hosts_of_a_pushed_folder_has_their_table(web: LiveWebUi) -> None:
+    await web.client.create("/app/shop/a/lock")
+    await web.client.create("/app/shop/member", ephemeral=True)
+    await web.client.create("/app/shop/new/file", makepath=True)
     await web.client.create("/app/plain", b"zkstore folder\n")
     owner = web.browser()
     await owner.order("login", **OWNER)
-    for path in ("/", "/app", "/app/plain", "/app/shop", "/app/shop/a", "/app/shop/lock", "/hosts"):
-        has_hosts = path in ("/app/shop", "/app/shop/a")
+    followed = ("/app/shop", "/app/shop/a", "/app/shop/new", "/app/shop/new/file")
+    for path in ("/", "/app", "/app/plain", "/app/shop/a/lock", "/app/shop/member", "/hosts", *followed):
+        has_hosts = path in followed
         assert ("has_hosts" in await owner.ask("znode", path=path)) == has_hosts
         assert (await owner.ask("hosts", path=path))["group"] == ("/hosts" if has_hosts else None)
     assert "has_hosts" not in await owner.ask("znode", path="/app/shop", at=hex(web.web_ui.app.trees.end_zxid))

@@ -233,7 +233,7 @@ async def test_undoing_a_value_does_not_revert_a_later_acl(tmp_path: Path) -> No
         browser = live.browser()
         assert "/db" not in (await browser.ask("plan", **which))["error"]
         await browser.order("login", **OWNER)
-        assert (await browser.ask("plan", **which))["error"].startswith("/db was changed: ACL 1, not 0")
+        assert (await browser.ask("plan", **which))["error"].startswith("/db was changed: its ACL was set again")
 
 
 @pytest.mark.parametrize("what", ["txn", "since"])

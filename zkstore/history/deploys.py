@@ -136,34 +136,48 @@ def report_in(path: bytes, data: bytes | None) -> Report | None:
     return None
 
 
+def is_routine_report(old: Report, new: Report) -> bool:
+    """Return whether a report begins or ends an answer, or only says that its host has seen a change.
+
+    A host's first attempt is news, and so is a problem that comes or goes.
+    """
+    if new.answer is not None:
+        return True
+    if old.answer is not None:
+        return new.problem in ("", old.problem)
+    return new.problem == old.problem and old.zxid > 0
+
+
 class RoutineReports:
-    """Tells which of the hosts' reports only answer a deploy. It keeps what it has read, so use it for one query."""
+    """Finds the routine reports in the log. It keeps what it has read, so use it for one query."""
 
     def __init__(self, history: History) -> None:
         self._is_deploy = cache(partial(_read_is_deploy, history))
         self._replaced = cache(partial(_read_replaced, history))
+        self._first_replaced = cache(self._read_first_replaced)
+        self._history = history
 
     def is_routine_write(self, zxid: int, part: Txn) -> bool:
-        """Apply `is_routine` to a part of the txn `zxid`."""
+        """Apply `is_routine_report` to a part of the txn `zxid`."""
         if not isinstance(part, SetDataTxn) or (new := report_in(part.path, part.data)) is None:
             return False
         if new.answer is not None:
             return True
-        replaced = self._replaced(parent_of(part.path), zxid // _NEARBY_TXNS)
-        return self.is_routine(replaced.get((zxid, part.path)), new)
-
-    def is_routine(self, old: Report | None, new: Report) -> bool:
-        """Return whether a report begins or ends an answer, or only says that its host has seen a push or an offer.
-
-        A host's first attempt is news, and so is a problem that comes or goes. `old` is None if it is not known.
-        """
-        if new.answer is not None:
+        group, block = parent_of(part.path), zxid // _NEARBY_TXNS
+        old = self._replaced(group, block).get((zxid, part.path))
+        if old is None and not new.problem and self._is_deploy(new.zxid):  # This spares most deploys a past tree.
             return True
-        if old is None:
-            return not new.problem and self._is_deploy(new.zxid)
-        if old.answer is not None:
-            return new.problem in ("", old.problem)
-        return new.problem == old.problem and old.zxid > 0 and self._is_deploy(new.zxid)
+        old = old or self._first_replaced(group, block).get((zxid, part.path))
+        return old is not None and is_routine_report(old, new)
+
+    def _read_first_replaced(self, group: bytes, block: int) -> dict[tuple[int, bytes], Report | None]:
+        """Like `_read_replaced`, for the first write of each report, whose former value only a past tree has."""
+        first_zxids = {path: zxid for zxid, path in reversed(self._replaced(group, block))}
+        records: dict[bytes, bytes | None] = {}
+        with suppress(StorageError):  # The log may reach further back than the oldest tree.
+            if first_zxids:
+                records = self._history.traced_view(min(first_zxids.values()) - 1).get_many(sorted(first_zxids))
+        return {(first_zxids[path], path): report_in(path, data_of(each)) for path, each in records.items() if each}
 
 
 def _read_is_deploy(history: History, zxid: int) -> bool:

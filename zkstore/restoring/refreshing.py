@@ -156,9 +156,11 @@ def _difference(stat: Stat | None, expected: Stat | None) -> str | None:
         return f"was recreated at {zxids.text(stat.czxid)}"
     if stat.czxid != expected.czxid:
         return f"is another one: created at {zxids.text(stat.czxid)}, not {zxids.text(expected.czxid)}"
-    versions = [("version", stat.version, expected.version), ("ACL", stat.aversion, expected.aversion)]
-    changed = "; ".join(f"{name} {found}, not {planned}" for name, found, planned in versions if found != planned)
-    return f"was changed: {changed}" if changed else None
+    if stat.version != expected.version:
+        return f"was changed: its data was last written at {zxids.text(stat.mzxid)}"
+    if stat.aversion != expected.aversion:
+        return "was changed: its ACL was set again"
+    return None
 
 
 def is_left_by_earlier_run(live: bytes | None, change: RecordChange) -> bool:

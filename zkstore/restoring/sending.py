@@ -6,6 +6,7 @@ deletes it in the same transaction, so no client can ever read that child.
 
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import lru_cache
+from itertools import pairwise
 from typing import Final
 
 import anyio.lowlevel
@@ -15,6 +16,7 @@ from zkstore.client.client import Client
 from zkstore.client.transaction import Transaction, commit_as_step
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.text_paths import child_of
+from zkstore.model.txns import CreateTxn, DeleteTxn, Txn, parts_of
 from zkstore.restoring.planner import StepVerb, SubtreeWrite
 
 STEPS_MAX: Final = 1_000
@@ -137,6 +139,17 @@ def _skip(transaction: Transaction, parent: str, count: int) -> None:
 
 def _filler_below(parent: str) -> str:
     return child_of(parent, _FILLER_NAME)
+
+
+def fillers_in(txn: Txn) -> set[bytes]:
+    """Return the paths that a logged txn creates and deletes only to skip sequence numbers."""
+    suffix = f"/{_FILLER_NAME}".encode()
+    return {
+        first.path
+        for first, second in pairwise(parts_of(txn))
+        if isinstance(first, CreateTxn) and first.path.endswith(suffix)
+        if isinstance(second, DeleteTxn) and second.path == first.path
+    }
 
 
 def written_path(step: SubtreeWrite) -> str:

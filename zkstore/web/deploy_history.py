@@ -13,7 +13,7 @@ from zkstore.model.text_paths import is_within
 from zkstore.web.hosts import HostsState
 from zkstore.web.reading import UserView
 
-_HOSTS_MAX: Final = 20
+_HOSTS_MAX: Final = 1000
 
 
 def of_folder(reader: UserView, path: bytes, state: HostsState | None) -> dict[str, Any]:

@@ -1,10 +1,10 @@
 """History as JSON: the retained range, a znode's versions, txns, and the differences between two points in time."""
 
 from collections import deque
+from functools import partial
 from typing import Any, Final
 
 from zkstore.common.slicing import sorted_in_steps
-from zkstore.deploy.formats.json_values import encodable
 from zkstore.deploy.formats.listing_comparison import is_only_rewritten
 from zkstore.errors import DamageError, NoNodeError, StorageError
 from zkstore.history import deploys, stopped_pushes, walk
@@ -12,16 +12,18 @@ from zkstore.history.past import in_both
 from zkstore.history.tree_at import TreeAt
 from zkstore.history.trees import CachedHistory
 from zkstore.model import acl as acls
+from zkstore.model import quota_paths
 from zkstore.model import record as records_
 from zkstore.model import zxid as zxids
-from zkstore.model.escaping import MESSAGE_CHARACTERS_MAX, shorten
+from zkstore.model.acl import Acl
 from zkstore.model.integers import hex_text
-from zkstore.model.txns import MultiTxn, SetDataTxn, Txn, parts_of
+from zkstore.model.txns import MultiTxn, Txn
 from zkstore.offline.inspection import txn_listing, znode_versions
 from zkstore.offline.inspection.origins import OriginNotes
 from zkstore.offline.inspection.source import Source
 from zkstore.offline.inspection.znode_versions import ChangeKind, ZnodeVersion
-from zkstore.web import deploy_history, differences, values
+from zkstore.restoring import sending
+from zkstore.web import deploy_history, differences, txn_notes, values
 from zkstore.web.reading import UserView
 
 _VERSIONS_MAX: Final = 500
@@ -32,6 +34,7 @@ _TXNS_SCANNED_MAX: Final = 50_000
 _CHANGES_LISTED_MAX: Final = 5_000
 _CHANGES_MAX: Final = 1000
 _PATHS_PER_TXN_MAX: Final = 20
+_UNDOS_SOUGHT_MAX: Final = 50  # Among a znode's versions, only so many of the newest txns are examined.
 
 
 def reach(reader: UserView) -> dict[str, Any]:
@@ -128,15 +131,51 @@ def versions(reader: UserView, path: bytes) -> dict[str, Any]:
     begin = znode_versions.history_start(source)
     origins = source.origins(up_to_zxid=begin)
     found: deque[dict[str, Any]] = deque(maxlen=_VERSIONS_MAX)
+    multi_zxids: deque[int] = deque(maxlen=_VERSIONS_MAX)
     for version in znode_versions.versions(source, path, trees.end_zxid, origins=origins):
         acls_then = (version.acl, version.acl_was) if version.what is ChangeKind.ACL else (version.acl,)
         if access.may_see_version(version.czxid, current, *acls_then):
             found.appendleft(_version_value(reader, version, origins))
+            if version.parts:
+                multi_zxids.append(version.zxid)
     if not found and current is None:
         raise NoNodeError(path)
     if found and found[-1]["what"] == ChangeKind.FOUND.value:  # The tree of its own txn is gone.
         found[-1]["found_at"] = zxids.text(begin)
-    return {"path": values.text(path), "versions": list(found), "is_cut": len(found) == _VERSIONS_MAX}
+    notes = _notes_of_multis(reader, path, set(multi_zxids))
+    return {
+        "path": values.text(path),
+        "versions": [each | notes.get(each["zxid"], {}) for each in found],
+        "is_cut": len(found) == _VERSIONS_MAX,
+        "is_undoable": not quota_paths.is_exempt_from_undo(path, is_there_still=False),
+    }
+
+
+def _notes_of_multis(reader: UserView, path: bytes, wanted: set[int]) -> dict[str, dict[str, Any]]:
+    """Return the `txn_notes` of these txns by their zxids. Each has written `path`."""
+    if not wanted:
+        return {}
+    is_visible = partial(_may_see_version, reader)
+    newest = set(sorted(wanted)[-_UNDOS_SOUGHT_MAX:])
+    notes = {}
+    for zxid, txn in reader.trees.source().txns(min(wanted) - 1, max(wanted), containing=path):
+        if zxid in newest:
+            notes[zxids.text(zxid)] = txn_notes.of(reader.trees, zxid, txn, is_visible)
+        elif zxid in wanted:
+            notes[zxids.text(zxid)] = txn_notes.of_deploy(zxid, txn, is_visible)
+    return notes
+
+
+def _may_see_version(reader: UserView, zxid: int, path: bytes) -> bool:
+    def past_acl(_: bytes) -> tuple[Acl, ...]:
+        record = reader.trees.partial_at(zxids.text(zxid)).get(path)
+        assert record is not None, "the znode has existed since"
+        return records_.acl_of(record)
+
+    try:
+        return reader.access.may_see_event(zxid, path, path, reader.trees.current_record, past_acl)
+    except StorageError:  # The log may reach further back than the oldest tree.
+        return False
 
 
 def _version_value(reader: UserView, version: ZnodeVersion, origins: OriginNotes) -> dict[str, Any]:
@@ -148,6 +187,7 @@ def _version_value(reader: UserView, version: ZnodeVersion, origins: OriginNotes
         "version": version.version,
         "acl": values.acl_value(acls.redact(version.acl)),
         "ends_session": version.ends_session,
+        "is_ephemeral": bool(version.owner),
         "is_trial": version.is_trials_rewrite,
         **values.data_value(version.data, _VERSION_BYTES_MAX),
     }
@@ -179,6 +219,7 @@ def txns(
     `until` in the result is the newest zxid that was scanned. Fewer than `count` txns are returned if they contain very
     many changes, because each change needs a permission check. Without `has_trials`, what `history.deploys` recognises
     as a trial's writes or as routine reports is left out. The txn that ends a stopped push has `stopped`.
+    A txn whose changes are cut short has `more`, the query with which `changes_of_txn` goes on.
     """
     back = walk.BackwardScan(reader.trees, before, _TXNS_SCANNED_MAX)
     until = back.last - 1
@@ -196,16 +237,11 @@ def txns(
         if zxid <= after_zxid:
             is_all = True
             break
-        visible = walk.visible_changes(zxid, walk.touched(txn, below), event_filter)
+        visible = _visible_changes(zxid, txn, below, event_filter)
         left -= len({path for _, path in visible})
-        shown = visible
-        if visible and not has_trials:
-            shown = deploys.without_trials(zxid, txn, visible, lambda at: reader.trees.partial_at(zxids.text(at)))
-            shown = [(part, path) for part, path in shown if not reports.is_routine_write(zxid, part)]
-            has_hidden |= len(shown) < len(visible)
-        notes: dict[str, Any] = {}
-        if shown and (label := _deploy_label(zxid, txn, event_filter)) is not None:
-            notes["deploy"] = label
+        shown = visible if has_trials else _without_trials(reader, reports, zxid, txn, visible)
+        has_hidden |= len(shown) < len(visible)
+        notes = txn_notes.of(reader.trees, zxid, txn, partial(_may_see_version, reader)) if shown else {}
         if stopped := _stopped_push(reader, offers, below, zxid, txn, event_filter):
             notes["stopped"] = stopped
         if shown or notes:
@@ -221,11 +257,9 @@ def txns(
             {
                 "zxid": zxids.text(zxid),
                 "time_ms": txn.time_ms,
-                "changes": [
-                    [txn_listing.TXN_TYPE_NAMES[part.kind], values.text(path)]
-                    for part, path in changes[:_PATHS_PER_TXN_MAX]
-                ],
+                **_page_of(changes, below, zxid, range(_PATHS_PER_TXN_MAX), has_trials=has_trials),
                 "count": len(changes),
+                "is_undoable": txn_notes.is_undoable(changes),
                 **notes,
                 **who(reader, zxid, txn.session_id, origins),
             }
@@ -237,6 +271,48 @@ def txns(
         "is_all": is_all or back.is_exhausted,
         "has_hidden": has_hidden,
     }
+
+
+def changes_of_txn(reader: UserView, below: bytes, at: str, first: int, *, has_trials: bool = False) -> dict[str, Any]:
+    """Return some of the changes that `txns` counts for one txn, from the index `first` on. Raises StorageError."""
+    trees = reader.trees
+    zxid = trees.resolve(at)
+    txn = next((txn for _, txn in trees.source().txns(zxid - 1, zxid)), None)
+    if txn is None:
+        raise StorageError(f"the log does not have the txn {zxids.text(zxid)}")
+    event_filter = None if reader.access.is_super else walk.BackwardEventFilter(reader.access, trees, zxid)
+    shown = _visible_changes(zxid, txn, below, event_filter)
+    if not has_trials:
+        shown = _without_trials(reader, deploys.RoutineReports(CachedHistory(trees)), zxid, txn, shown)
+    return _page_of(shown, below, zxid, range(first, first + _CHANGES_MAX), has_trials=has_trials)
+
+
+def _page_of(writes: list[deploys.Write], below: bytes, zxid: int, page: range, *, has_trials: bool) -> dict[str, Any]:
+    listed = writes[page.start : page.stop]
+    found: dict[str, Any] = {
+        "changes": [[txn_listing.TXN_TYPE_NAMES[part.kind], values.text(path)] for part, path in listed]
+    }
+    if len(writes) > page.stop:
+        found["more"] = {"path": values.text(below), "at": zxids.text(zxid), "first": page.stop, "all": has_trials}
+    return found
+
+
+def _visible_changes(
+    zxid: int, txn: Txn, below: bytes, event_filter: walk.BackwardEventFilter | None
+) -> list[deploys.Write]:
+    """No client has ever seen the znodes with which a restore advances a sequence counter, so they are left out."""
+    writes = walk.touched(txn, below)
+    fillers = sending.fillers_in(txn) if writes else ()
+    return walk.visible_changes(zxid, [(part, path) for part, path in writes if path not in fillers], event_filter)
+
+
+def _without_trials(
+    reader: UserView, reports: deploys.RoutineReports, zxid: int, txn: Txn, writes: list[deploys.Write]
+) -> list[deploys.Write]:
+    if not writes:
+        return []
+    kept = deploys.without_trials(zxid, txn, writes, lambda at: reader.trees.partial_at(zxids.text(at)))
+    return [(part, path) for part, path in kept if not reports.is_routine_write(zxid, part)]
 
 
 def _stopped_push(
@@ -253,15 +329,6 @@ def _stopped_push(
         is_named = offer and (not event_filter or event_filter.is_visible(zxid, offer.top))
         if is_named and (found := deploy_history.stopped_push(reader, below, offer)):
             return found
-    return None
-
-
-def _deploy_label(zxid: int, txn: Txn, event_filter: walk.BackwardEventFilter | None) -> str | None:
-    """Return a push's label, or "" if it has none. Return None for other txns, and if its listings are hidden."""
-    for part in parts_of(txn):
-        header = deploys.pushed_header(part)
-        if header and isinstance(part, SetDataTxn) and (not event_filter or event_filter.is_visible(zxid, part.path)):
-            return shorten(encodable(header.label or ""), MESSAGE_CHARACTERS_MAX)
     return None
 
 
@@ -283,7 +350,6 @@ def changes(reader: UserView, below: bytes, since: str, until: str, *, has_trial
 
     found: list[dict[str, Any]] = []
     parents: dict[bytes, bool] = {}  # the cache of `may_discover`, which tests whether listing would reveal a path
-    reports = deploys.RoutineReports(CachedHistory(trees))
     has_hidden = False
     is_cut = False  # whether a limit has cut the list of changes short
     paths = sorted_in_steps(walk.touched_paths(trees.source(), below, before.zxid, after.zxid))
@@ -293,7 +359,7 @@ def changes(reader: UserView, below: bytes, since: str, until: str, *, has_trial
             continue
         if not access.is_super and not access.may_discover(after, path, trees.current_record, parents):
             continue
-        if not has_trials and _is_by_deploys(path, old, new, reports):
+        if not has_trials and _is_by_deploys(path, old, new):
             has_hidden = True
             continue
         if len(found) == _CHANGES_MAX:
@@ -319,7 +385,7 @@ def _own_change(reader: UserView, path: bytes, before: TreeAt, after: TreeAt) ->
     return own
 
 
-def _is_by_deploys(path: bytes, old: bytes | None, new: bytes | None, reports: deploys.RoutineReports) -> bool:
+def _is_by_deploys(path: bytes, old: bytes | None, new: bytes | None) -> bool:
     """Return whether two records differ only by what `txns` leaves out."""
     sides = [(records_.data_of(each), records_.stat_of(each).ephemeral_owner) for each in (old, new) if each]
     if all(deploys.is_trial_znode(path, data, owner) for data, owner in sides):
@@ -327,7 +393,7 @@ def _is_by_deploys(path: bytes, old: bytes | None, new: bytes | None, reports: d
     if not old or not new or _difference(old, new) != "data" or records_.acl_of(old) != records_.acl_of(new):
         return False
     first, last = (deploys.report_in(path, data) if owner else None for data, owner in sides)
-    return reports.is_routine(first, last) if first and last else is_only_rewritten(old, new)
+    return deploys.is_routine_report(first, last) if first and last else is_only_rewritten(old, new)
 
 
 def _difference(old: bytes | None, new: bytes | None) -> str | None:

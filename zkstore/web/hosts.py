@@ -44,14 +44,26 @@ class HostsState(NamedTuple):
 
 
 def fleet_at(reader: UserView, path: bytes) -> Fleet | None:
-    """Return the fleet that a push has named, if `path` is now a pushed folder or one of its files."""
-    nearest = dict(_listings_among(reader, (path, parent_of(path))))
+    """Return the fleet that a push has named, if `path` is now a pushed folder, or reaches the hosts of one."""
+    found = dict(_listings_among(reader, (path, *ancestors(path))))
     text = path.decode(errors="replace")
-    if text not in nearest:
-        own = _readable(reader, path) if nearest else {}
-        if not own or Listings(nearest).mark(text) is None:
-            return None
-    return Fleets(dict(_listings_among(reader, (path, *ancestors(path))))).at(text)
+    if found and (text in found or _is_in_folder(reader, path, found)):
+        return Fleets(found).at(text)
+    return None
+
+
+def _is_in_folder(reader: UserView, path: bytes, above: _Znodes) -> bool:
+    """Followers take whatever anybody has written into a folder, except ephemerals and what is below a pushed file."""
+    own = _readable(reader, path)
+    if not own or any(stat.ephemeral_owner for _, stat in own.values()):
+        return False
+    listings = Listings(above)
+    for parent in (each.decode(errors="replace") for each in ancestors(path)):
+        if parent in above or listings.mark(parent) == listing.FOLDER:
+            return True
+        if listings.mark(parent) is not None:
+            return False
+    return False
 
 
 def _listings_among(reader: UserView, paths: tuple[bytes, ...]) -> Iterator[tuple[str, tuple[bytes | None, Stat]]]:

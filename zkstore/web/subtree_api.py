@@ -4,7 +4,10 @@
 changes that it shows. If you pass that `mark` to /api/NAME, the server refuses to do anything that the preview did not
 show. The first preview of an undo is also GET /api/plan, because the read-only web UI for files offers it too.
 
-The preview of one znode's ACL has only `stay_open`: how many znodes below it the public could still read or write.
+A preview has only some `steps`. `first_step` asks for those from that index on.
+
+The preview of one znode's ACL has only `stay_open`: how many znodes below it the public could still read or write; and
+`new_stay_open`: whether the same goes for those that programs will create with the open ACL.
 
 A preview may have `openings` or `far_counters`. The writes then need an answer; see `writing.answers`.
 """
@@ -15,7 +18,9 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from typing import Any, Final
 
+from zkstore.model.acl import OPEN_ACL
 from zkstore.model.escaping import MESSAGE_CHARACTERS_MAX, shorten
+from zkstore.model.public import opens
 from zkstore.net.http import json_text
 from zkstore.net.http.messages import Request, Response
 from zkstore.net.http.routes import Route
@@ -91,8 +96,10 @@ class _Call:
             with_subtree = parameters.flag(self._given, "with_subtree")
             if self._is_preview and not with_subtree:
                 # The user is still typing, so the ACL need not be valid yet.
-                count = await report_thread.run(whole_subtrees.count_open, writer, path, parameters.acl_of(self._given))
-                return self._reply({"stay_open": count})
+                typed = parameters.acl_of(self._given)
+                count = await report_thread.run(whole_subtrees.count_open, writer, path, typed)
+                new_stay_open = bool(opens(OPEN_ACL, typed)) and not writer.inherits_acl
+                return self._reply({"stay_open": count, "new_stay_open": new_stay_open})
             acl = self._app.entered_acl(self._request, self._given, path, shown_at=path.encode())
             if with_subtree:
                 action = await whole_subtrees.plan_set_acl(writer, path, acl, version)
@@ -167,7 +174,8 @@ class _Call:
         """Reply with the preview and `fields`."""
         if not writer.access.is_super:  # No rate limit applies to the super user over HTTP.
             action = action._replace(plan=await rate_limits.with_cautions(writer.client, action.plan))
-        shown = await report_thread.run(previews.value, action, writer.bytes_max, writer.answers.allowance)
+        first_step = parameters.integer(self._given, "first_step", default=0)
+        shown = await report_thread.run(previews.value, action, writer.bytes_max, writer.answers.allowance, first_step)
         return await report_thread.run(self._reply, shown | fields)
 
     async def _show_or_execute(

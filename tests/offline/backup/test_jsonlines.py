@@ -143,6 +143,7 @@ def test_an_edited_line_is_detected_and_the_error_says_how_to_confirm_it(tmp_pat
         ('{"path": "/x", "data": "a", "data_base64": "YQ=="}', "line 2.*there is data, and data_base64, too"),
         ('{"path": "/x", "acl": [{"perms": "r"}]}', r'line 2.*an ACL has entries such as \[31, "world", "anyone"\]'),
         ("{'path': '/x'}", "line 2.*no JSON: Expecting property name enclosed in double quotes"),
+        ('{"path": "/x', r"line 2.*no JSON: [A-Z]\w+ \w+ (?!at )\w+ at character \d"),
         ('[{"path": "/x"}]', "line 2.*a list begins here"),
         ('{"path": "/x", "stat": {"size": 1}}', "line 2.*a Stat has no size"),
         ('{"path": "/x", "stat": {"version": 5000000000}}', "line 2.*does not fit"),

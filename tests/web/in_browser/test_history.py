@@ -51,7 +51,7 @@ def test_your_own_undo_is_announced_once(browser: Browser, server: WebUiServer, 
     page.get_by_role("button", name="Make 1 write").click()
     assert marks()[0]["text"] == "database"
     # The newest one: the list goes on with the versions that earlier tests left at this path.
-    expect(page.locator("button.version").first).to_contain_text("Version 2")
+    expect(page.locator("button.version").first).to_contain_text("data version 2")
     assert [note["text"] for note in notes()] == ["Undone with 1 write"]
 
 
@@ -70,7 +70,7 @@ def test_your_own_undo_is_no_news_however_slowly_it_is_read(
     page.route("**/api/znode?*", lambda route: route.continue_())
     for route in held:
         route.continue_()
-    expect(page.locator("button.version").first).to_contain_text("Version 2")
+    expect(page.locator("button.version").first).to_contain_text("data version 2")
     assert [note["text"] for note in notes()] == ["Undone with 1 write"]
 
 
@@ -101,7 +101,7 @@ def test_a_znode_that_was_recreated_with_another_value_does_not_pass_as_brought_
     page = open_page(browser, f"{server.address}#/gone")
     # The rows are checked in turn, newest first.
     expect(page.get_by_role("article").filter(has_text="/same")).to_contain_text("exists again")
-    page.get_by_role("article").filter(has_text="/reset").get_by_role("button", name="Bring back").click()
+    page.get_by_role("article").filter(has_text="/reset").get_by_role("button", name="Compare").click()
     expect(page.get_by_role("dialog")).to_contain_text("/reset: it has another value now")
 
 

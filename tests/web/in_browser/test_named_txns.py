@@ -41,7 +41,7 @@ def test_a_file_of_an_older_deploy_opens_that_deploy(
     expect_change(page, "1", "2")
     diff = page.locator(".diff").element_handle()
     client.set("/shop/a", b"x\n" * 20_000 + b"2")
-    expect(page.locator("button.version").first).to_contain_text("Version 3")
+    expect(page.locator("button.version").first).to_contain_text("data version 3")
     assert diff.is_visible()
     expect_change(page, "1", "2")
     page.get_by_role("link", name="See the tree then").click()

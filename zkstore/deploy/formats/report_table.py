@@ -61,6 +61,7 @@ class Row(NamedTuple):
         report: None if that znode holds no report; `problem` then says so.
         runs: the version that it runs, if that is known.
         needed_zxid: the zxid that it must report.
+        is_restored: `runs` counts as edited only because of an undo or a restore.
     """
 
     znode: str
@@ -70,10 +71,18 @@ class Row(NamedTuple):
     runs: PushedVersion | None = None
     is_in_trial: bool = False
     needed_zxid: int = 0
+    is_restored: bool = False
 
     @property
     def is_late(self) -> bool:
         return self.progress in (Progress.LATE, Progress.OVERDUE)
+
+    @property
+    def version(self) -> str:
+        """The name of `runs` for people."""
+        if self.runs is None:
+            return ""
+        return self.runs.restored_text if self.is_restored else self.runs.text
 
     @property
     def state(self) -> ReportState:
@@ -239,7 +248,7 @@ def _line_of(row: Row) -> Line:
     if report is None:
         return Line(row.znode, "", row.state, "", row.problem)
     reason = report.answer.reason if row.is_in_trial and report.answer else ""
-    return Line(report.name, report.path, row.state, row.runs.text if row.runs else "", row.problem or reason)
+    return Line(report.name, report.path, row.state, row.version, row.problem or reason)
 
 
 def _who(row: Row) -> str:
@@ -265,6 +274,7 @@ class Subtree:
         self._skipped = set(skipped)
         listings = Listings(znodes)
         self._version_at = cache(listings.version_at)
+        self._is_only_restored = cache(listings.is_only_restored)
         self._newest_zxid = newest_zxid(stat for _, stat in znodes.values())
         self._zxids: dict[str, int] = {}  # the last change at or below each path that matters to a follower
         for path in sorted(znodes, reverse=True):  # children first
@@ -321,7 +331,7 @@ class Subtree:
         # The listings also know the version of a target that names none, and of a file that a later push found equal.
         is_this_state = row.state is ReportState.CURRENT and report.zxid <= self._newest_zxid
         if is_this_state and (part == report.path or not report.id):
-            return row._replace(runs=self._version_at(part) or report.runs)
+            return row._replace(runs=self._version_at(part) or report.runs, is_restored=self._is_only_restored(part))
         return row
 
 

@@ -2,7 +2,7 @@ import { about } from "./about.js";
 import { apiGet } from "./api.js";
 import { serverNow } from "./clock.js";
 import { rowsShown } from "./diff.js";
-import { counted, exactTime, passed, size, time, zxidBefore } from "./display.js";
+import { counted, exactTime, number, passed, size, time, zxidBefore } from "./display.js";
 import { button, escaped, fill, h } from "./dom.js";
 import { fillOrExplain } from "./fallbacks.js";
 import { go, link } from "./router.js";
@@ -10,7 +10,7 @@ import { stopShown } from "./stopped_push.js";
 import { undo } from "./subtrees.js";
 import { pastLink } from "./timeline.js";
 import { TxnFeed } from "./txn_feed.js";
-import { versionTab, who } from "./versions.js";
+import { nameOfTxn, undoneAmong, undoTitle, versionTab, who } from "./txn_names.js";
 import { doing } from "./writes.js";
 import { crumbs } from "./znode.js";
 
@@ -29,12 +29,17 @@ const SHOWN = 5;
 const PATH_WHOLE = 48;
 const PATH_END = 16;
 
+/** The txn of each row, and the function that lists the changes that it lacks. @type {WeakMap<Element, {txn: any, complete: () => Promise<void>}>} */
+const rows = new WeakMap();
+
 /** The changes at and below a znode: either txn by txn, or between a point in time and now. */
 export class ChangesView {
   constructor() {
     this.element = h("section", { class: "pane wide", "aria-label": "Changes" });
     this.news = new TxnFeed(1000);
     this.trials = h("a");
+    /** @type {HTMLElement | null} */
+    this.undoAll = null;
     this.noMatch = h("p", { class: "quiet box" }, "None of the listed changes matches. To search the whole history of a subtree, type its path and press Enter.");
     this.filter = h("input", {
       type: "search",
@@ -47,11 +52,23 @@ export class ChangesView {
     });
   }
 
-  /** Hide the rows that lack the filter's text. */
-  sift() {
-    const wanted = this.filter.value.trim().toLowerCase();
-    for (const row of this.element.querySelectorAll(".event")) row.hidden = !row.textContent.toLowerCase().includes(wanted);
-    this.noMatch.hidden = !this.element.querySelector(".event") || Boolean(this.element.querySelector(".event:not([hidden])"));
+  /** Hide the rows that lack the filter's text. Before it says that none has it, it lists the large txns' other changes. */
+  async sift() {
+    const events = () => [...this.element.querySelectorAll(".event")];
+    const wanted = () => this.filter.value.trim().toLowerCase();
+    const has = (/** @type {Element} */ element) => element.textContent.toLowerCase().includes(wanted());
+    const apply = () => {
+      for (const row of events()) {
+        row.hidden = !has(row);
+        const details = row.querySelector("details");
+        if (details && wanted() && has(details)) details.open = true;
+      }
+    };
+    apply();
+    this.noMatch.hidden = true;
+    for (const row of events()) if (wanted()) await rows.get(row)?.complete();
+    apply();
+    this.noMatch.hidden = !events().length || events().some((row) => !row.hidden);
   }
 
   /** Show the link to the writes of trials once there are any. @param {{has_hidden: boolean}} found */
@@ -67,6 +84,7 @@ export class ChangesView {
       this.offerTrials(found);
       if (found.txns.length) list.querySelector(":scope > p")?.remove();
       list.prepend(...found.txns.map(txnShown));
+      markUndone([...list.children]);
       this.sift();
     });
   }
@@ -77,11 +95,12 @@ export class ChangesView {
     this.filter.value = "";
     const all = (this.news.all = place.tab === "all");
     this.trials = h("a", { href: link({ tab: all ? "" : "all" }), hidden: !all }, `${all ? "Hide" : "Show"} trials and reports`);
+    this.undoAll = this.undoHour(place);
     const list = h("div", { class: "feed" }, h("p", { class: "quiet" }, "Reading the history …"));
     fill(
       this.element,
       crumbs(place.path),
-      h("div", { class: "title" }, h("h1", {}, place.at ? "What changed since then" : "Changes"), this.undoHour(place), this.trials, this.filter),
+      h("div", { class: "title" }, h("h1", {}, place.at ? "What changed since then" : "Changes"), this.undoAll, this.trials, this.filter),
       this.noMatch,
       list,
     );
@@ -103,6 +122,7 @@ export class ChangesView {
     this.offerTrials(found);
     list.querySelectorAll(before ? ":scope > .further, :scope > p" : ":scope > *").forEach((each) => each.remove());
     list.append(...found.txns.map(txnShown));
+    markUndone([...list.children]);
     this.sift();
     if (!before && list.isConnected) this.news.known = { list, path, zxid: found.until };
     if (!list.childElementCount && found.is_all) list.append(h("p", { class: "quiet box" }, "The history has no changes here that you may see."));
@@ -114,9 +134,11 @@ export class ChangesView {
     const found = await apiGet("changes", { path: place.path, since: place.at, all: String(this.news.all) });
     if (list.isConnected) this.news.known = { list, path: place.path, zxid: found.until, isPinned: true };
     this.offerTrials(found);
+    if (list.isConnected && !found.changes.length) this.undoAll?.remove();
     fill(
       list,
       h("p", { class: "quiet" }, `${found.is_cut ? "More than " : ""}${counted(found.changes.length, "znode differs", "znodes differ")} from ${found.since} to ${found.until}`),
+      found.is_cut && h("p", { class: "quiet" }, "To see the others, type a subtree's path into the filter, and press Enter."),
       found.own?.difference.length > 0 && found.changes[0]?.path === place.path && [h("h2", {}, place.path), rowsShown(found.own.difference)],
       found.changes.map((/** @type {any} */ change) =>
         h(
@@ -140,32 +162,64 @@ function changeShown([what, path], zxid) {
   return h("div", { class: "change" }, h("span", { class: `tag ${what}` }, NAMES[what] ?? what), " ", name);
 }
 
+/** Return the collapsed list of a txn's further changes, and a function that fetches their first page once. @param {any} txn */
+function furtherChanges(txn) {
+  const shown = (/** @type {[string, string][]} */ changes) => changes.map((change) => changeShown(change, txn.zxid));
+  const end = h("div");
+  /** @param {Record<string, any>} query */
+  const fetchPage = async (query) => {
+    fill(end, h("span", { class: "quiet" }, "Reading the history …"));
+    try {
+      const { changes, more } = await apiGet("txn", query);
+      end.before(...shown(changes));
+      fill(end, more && button({ text: `Show more of the other ${number(txn.count - more.first)}`, onclick: () => fetchPage(more) }));
+    } catch (error) {
+      fill(end, h("span", { class: "wrong" }, /** @type {Error} */ (error).message), " ", button({ text: "Try again", onclick: () => fetchPage(query) }));
+    }
+  };
+  /** @type {Promise<void> | undefined} */
+  let firstPage;
+  const complete = async () => txn.more && (firstPage ??= fetchPage(txn.more));
+  const summary = h("summary", {}, `and ${counted(txn.count - SHOWN, "more change")}`);
+  return { element: txn.count > SHOWN && h("details", { ontoggle: complete }, summary, shown(txn.changes.slice(SHOWN)), end), complete };
+}
+
 /** @param {any} txn */
-export function txnShown(txn) {
-  const more = txn.count - txn.changes.length;
-  const changes = txn.changes.map((/** @type {[string, string]} */ change) => changeShown(change, txn.zxid));
-  return h(
+function txnShown(txn) {
+  const name = nameOfTxn(txn);
+  const further = furtherChanges(txn);
+  const undoes = doing(() => undo(undoTitle(txn), { what: "txn", at: txn.zxid }));
+  const row = h(
     "article",
     { class: "event txn" },
     h("time", { title: exactTime(txn.time_ms) }, time(txn.time_ms), h("small", {}, passed(txn.time_ms))),
     h(
       "div",
       {},
-      "deploy" in txn && [h("strong", {}, `Deploy ${txn.deploy}`), " ", pastLink({ at: zxidBefore(txn.zxid) }, "See the tree before it", { class: "before" })],
+      name && [h("strong", {}, name), " ", pastLink({ at: zxidBefore(txn.zxid) }, "See the tree before it", { class: "before" })],
       txn.stopped && stopShown(txn.stopped),
-      changes.slice(0, SHOWN),
-      txn.count > SHOWN
-        ? h(
-            "details",
-            {},
-            h("summary", {}, `and ${counted(txn.count - SHOWN, "more change")}`),
-            changes.slice(SHOWN),
-            more > 0 ? h("div", { class: "quiet" }, `and ${counted(more, "other")}`) : null,
-          )
-        : null,
+      txn.changes.slice(0, SHOWN).map((/** @type {[string, string]} */ change) => changeShown(change, txn.zxid)),
+      further.element,
     ),
     who(txn),
     pastLink({ at: txn.zxid }, txn.zxid, { class: "zxid", title: "See the tree then" }),
-    about.may_write && txn.count ? button({ icon: "undo", label: "Undo this", onclick: doing(() => undo(`Undo ${txn.zxid}`, { what: "txn", at: txn.zxid })) }) : null,
+    about.may_write && txn.is_undoable && button({ icon: "undo", label: "Undo this", onclick: undoes }),
   );
+  rows.set(row, { txn, complete: further.complete });
+  return row;
+}
+
+/** Return the rows of a whole list. @param {any[]} txns newest first */
+export const txnsShown = (txns) => markUndone(txns.map(txnShown));
+
+/** Mark the txns that a newer row undoes. They cannot be undone again. @param {Element[]} elements newest first */
+function markUndone(elements) {
+  const undone = undoneAmong(elements.flatMap((row) => rows.get(row)?.txn ?? []));
+  for (const row of elements) {
+    const zxid = rows.get(row)?.txn.zxid;
+    if (!undone.has(zxid)) continue;
+    row.querySelectorAll(":scope > button, .undone").forEach((each) => each.remove());
+    if (undone.get(zxid)) row.querySelector(":scope > div")?.prepend(h("span", { class: "tag undone" }, "undone"));
+  }
+  return elements;
 }

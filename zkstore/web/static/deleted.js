@@ -6,7 +6,7 @@ import { closed, fillOrExplain } from "./fallbacks.js";
 import { go, link } from "./router.js";
 import { undo } from "./subtrees.js";
 import { TxnFeed } from "./txn_feed.js";
-import { who } from "./versions.js";
+import { who } from "./txn_names.js";
 import { doing } from "./writes.js";
 import { crumbs } from "./znode.js";
 
@@ -14,8 +14,10 @@ import { crumbs } from "./znode.js";
 const CHECKED_ROWS = 10;
 const CHECKED_ZNODES = 1000;
 
-/** Whether all is as it was before the deletion, by `keyOf`. @type {Map<string, Promise<boolean>>} */
-const isBack = new Map();
+/** @typedef {"same" | "changed" | "incomplete"} Comparison "changed" leaves nothing to write, because newer values stay */
+
+/** How the znodes of a deletion that all exist again compare to the deleted ones, by `keyOf`. @type {Map<string, Promise<Comparison | null>>} */
+const compared = new Map();
 
 /** @param {any} deleted */
 const keyOf = (deleted) => deleted.zxid + deleted.path;
@@ -29,11 +31,17 @@ function check(deletions) {
   let earlier = Promise.resolve();
   deletions.forEach((deleted, index) => {
     const key = keyOf(deleted);
-    if (deleted.recreated < deleted.count) isBack.delete(key);
-    else if (about.may_write && !isBack.has(key) && index < CHECKED_ROWS && deleted.count <= CHECKED_ZNODES) {
-      isBack.set(key, (earlier = earlier.then(() => apiGet("plan", requestOf(deleted))).then((plan) => !plan.count && !plan.omissions.length, () => false)));
+    if (deleted.recreated < deleted.count) compared.delete(key);
+    else if (about.may_write && !compared.has(key) && index < CHECKED_ROWS && deleted.count <= CHECKED_ZNODES) {
+      compared.set(key, (earlier = earlier.then(() => apiGet("plan", requestOf(deleted))).then(comparisonOf, () => null)));
     }
   });
+}
+
+/** @param {any} plan @returns {Comparison} */
+function comparisonOf(plan) {
+  if (plan.count) return "incomplete";
+  return plan.omissions.length ? "changed" : "same";
 }
 
 /** The tab that folds nothing. With a zxid, the list begins before it. @param {string} before */
@@ -93,32 +101,45 @@ function folded({ path, time_ms, count, deletions, is_routine, tops, top_count }
     "article",
     { class: "event" },
     h("time", { title: exactTime(time_ms) }, passed(time_ms)),
-    h("div", {}, path, h("span", { class: "quiet" }, loss, ...subtrees(tops.slice(0, 3), top_count, tab))),
+    h("div", {}, path, h("span", { class: "quiet" }, loss, ...subtrees(tops.slice(0, 3), top_count, tab, link({ path, tab })))),
     button({ text: "List them", onclick: () => go({ path, tab }) }),
   );
 }
 
-/** Links that narrow the list to one subtree, which can then be brought back alone. @param {string[]} tops @param {number} count @param {string} tab */
-function subtrees(tops, count, tab) {
+/** Links that narrow the list to one subtree, which can then be brought back alone. @param {string[]} tops @param {number} count @param {string} tab @param {string} others where the rest is listed */
+function subtrees(tops, count, tab, others) {
   const links = tops.flatMap((path) => [", ", h("a", { href: link({ path, tab }), title: "List only this subtree" }, path)]).slice(1);
-  return count > tops.length ? [...links, `, and ${number(count - tops.length)} more`] : links;
+  return count > tops.length ? [...links, ", and ", h("a", { href: others }, `${number(count - tops.length)} more`)] : links;
 }
 
 /** What follows a deletion's path. @param {any} deleted @param {string} tab */
-function extent({ path, count, tops, top_count, recreated, is_routine }, tab) {
+function extent({ path, as_of, count, tops, top_count, recreated, is_routine }, tab) {
   const notes = [recreated ? `; ${counted(recreated, "znode")} recreated since` : "", is_routine ? "; routine" : ""];
-  if (!tops.includes(path)) return [` lost ${counted(count, "znode")}: `, ...subtrees(tops, top_count, tab), ...notes];
+  if (!tops.includes(path)) return [` lost ${counted(count, "znode")}: `, ...subtrees(tops, top_count, tab, link({ view: "changes", path, at: as_of })), ...notes];
   return count > 1 ? [` with ${counted(count - 1, "znode")} below`, ...notes] : notes;
+}
+
+/** Offer to bring back only what is known to be missing. If all znodes exist again, the preview can only compare them. @param {any} deleted */
+function actionsOf(deleted) {
+  const preview = (/** @type {string} */ title) =>
+    doing(async () => {
+      if (await undo(title, requestOf(deleted))) compared.delete(keyOf(deleted));
+    });
+  const bringBack = button({ icon: "undo", text: about.may_write ? "Bring back" : "Show what it held", kind: "main", onclick: preview(`Bring back ${deleted.path}`) });
+  if (deleted.recreated < deleted.count || !about.may_write) return bringBack;
+  const exists = (/** @type {string} */ text, kind = "") => h("a", { class: `tag ${kind}`, href: link({ view: "tree", path: deleted.path, at: "" }) }, text);
+  const compare = button({ text: "Compare", onclick: preview(`Compare ${deleted.path} with what was deleted`) });
+  const actions = h("span", { class: "actions" }, compare);
+  compared.get(keyOf(deleted))?.then((comparison) => {
+    if (comparison === "same") fill(actions, exists("exists again", "create"));
+    if (comparison === "changed") actions.prepend(exists("recreated, but differs"));
+    if (comparison === "incomplete") fill(actions, bringBack);
+  });
+  return actions;
 }
 
 /** @param {any} deleted @param {string} tab */
 function shown(deleted, tab) {
-  const bringBack = doing(async () => {
-    if (await undo(`Bring back ${deleted.path}`, requestOf(deleted))) isBack.set(keyOf(deleted), Promise.resolve(true));
-  });
-  const kind = deleted.recreated < deleted.count ? "main" : "";
-  const action = button({ icon: "undo", text: about.may_write ? "Bring back" : "Show what it held", kind, onclick: bringBack });
-  isBack.get(keyOf(deleted))?.then((is) => is && action.replaceWith(h("a", { class: "tag create", href: link({ view: "tree", path: deleted.path, at: "" }) }, "exists again")));
   return h(
     "article",
     { class: "event" },
@@ -130,6 +151,6 @@ function shown(deleted, tab) {
       h("span", { class: "quiet" }, extent(deleted, tab)),
       who(deleted),
     ),
-    action,
+    actionsOf(deleted),
   );
 }

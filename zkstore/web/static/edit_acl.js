@@ -1,24 +1,26 @@
-/** The editor for ACLs. */
+/** The dialog that changes the ACL of a znode or a subtree. */
+import { aclEditor } from "./acl_editor.js";
 import { apiGet, apiPost } from "./api.js";
 import { Conflict } from "./conflict.js";
-import { choice, confirmDialog, dialog, note } from "./dialog.js";
+import { confirmDialog, dialog, note } from "./dialog.js";
 import { aclDifference } from "./diff.js";
 import { counted } from "./display.js";
 import { button, fill, h } from "./dom.js";
 import { review } from "./preview.js";
-import { roleChoice } from "./roles.js";
 import { rerender } from "./router.js";
-import { aclLines, holderOf, requests, RIGHTS, seen } from "./writes.js";
+import { aclLines, holderOf, requests, seen } from "./writes.js";
 
 /** @typedef {import("./writes.js").Entry} Entry */
 
-const SCHEMES = { world: "world", role: "role", auth: "auth", digest: "digest", sasl: "sasl", ip: "ip", x509: "x509", super: "super" };
+const NEW_STAY_OPEN =
+  "Znodes that programs create below it later stay open to everybody, unless the program gives them an ACL. To make them inherit their parent's ACL, set zkstore.inheritAcl=true on all servers.";
 
 /** @param {import("./writes.js").Znode} znode */
 export function editAcl(znode) {
   const entries = structuredClone(znode.acl);
   const below = h("input", { type: "checkbox" });
   const warning = h("p", { class: "alarm", role: "status", hidden: true });
+  const later = h("p", { class: "box", hidden: true }, NEW_STAY_OPEN);
   const editor = h("div", {}, aclEditor(entries));
   // Nobody could retype a digest, because it is not shown.
   const take = (/** @type {Entry} */ theirs) => {
@@ -46,22 +48,26 @@ export function editAcl(znode) {
     return false;
   };
   let stayOpen = "";
+  let newStayOpen = false;
   const show = () => {
     warning.hidden = !stayOpen || below.checked;
-    fill(warning, `${stayOpen} To close the subtree, tick the box below.`);
+    fill(warning, `${stayOpen} To give them this ACL too, tick the box below.`);
+    // A znode with a value and no children is hardly ever a parent.
+    later.hidden = !newStayOpen || !(below.checked || znode.stat.num_children || znode.size <= 0);
   };
   const count = async () => {
     const acl = entries.map(({ scheme, id, may }) => ({ scheme, id, may }));
     // An unfinished ACL may be refused. Save reports that.
     const found = await apiPost("preview/acl", { path: znode.path, acl }).catch(() => ({ stay_open: 0 }));
     stayOpen = found.stay_open ? `${counted(found.stay_open, "znode")} below ${found.stay_open > 1 ? "stay" : "stays"} open to everybody.` : "";
+    newStayOpen = Boolean(found.new_stay_open);
     show();
   };
   // One count runs at a time, and at most one waits, because a large subtree takes a while.
   let counting = Promise.resolve();
   let isWaiting = false;
   const recount = () => {
-    if (isWaiting || !znode.stat.num_children) return;
+    if (isWaiting) return;
     isWaiting = true;
     counting = counting.then(() => ((isWaiting = false), count()));
   };
@@ -71,7 +77,7 @@ export function editAcl(znode) {
   dialog({
     title: `Edit the ACL of ${znode.path}`,
     isWide: true,
-    body: [conflict.element, warning, h("label", { class: "check" }, below, "Apply to all znodes below too, after a preview")],
+    body: [conflict.element, warning, h("label", { class: "check" }, below, "Apply to all znodes below too, after a preview"), later],
     act: async () => {
       if (!below.checked) {
         await counting;
@@ -82,7 +88,8 @@ export function editAcl(znode) {
       // The preview shows the ACLs that are replaced, and is renewed if they change. So it needs no version.
       const order = { path: znode.path, acl: entries, with_subtree: true };
       const title = `Change the ACL of ${znode.path} and all below it?`;
-      const hint = "Znodes that are created before you confirm get the new ACL too.";
+      await counting;
+      const hint = `Znodes that are created before you confirm get the new ACL too. ${newStayOpen ? NEW_STAY_OPEN : ""}`;
       return review({ title, hint, ...requests("acl", order), does: () => "Change the ACLs", did, showResult: rerender });
     },
   });
@@ -101,74 +108,4 @@ async function save(znode, acl) {
   }
   note(did(1));
   rerender();
-}
-
-/** Return the controls for an ACL. They change `entries` in place. @param {Entry[]} entries @returns {HTMLElement} */
-export function aclEditor(entries) {
-  const list = h("div", { class: "acl-edit" });
-  const hint = "For digest, enter a user and a password (only a hash is stored), or user:hash. For auth, leave the field empty: it means your own login.";
-  const add = button({ icon: "add", text: "Add an entry", onclick: () => change(() => entries.push({ scheme: "world", id: "anyone", may: ["read"] })) });
-  const draw = () => {
-    const rows = entries.map((entry, index) => entryShown(entry, () => change(() => entries.splice(index, 1))));
-    fill(list, rows, add, h("small", {}, hint));
-  };
-  const change = (/** @type {() => any} */ edit) => {
-    edit();
-    draw();
-    add.focus(); // the focused button was just replaced
-    list.dispatchEvent(new Event("input", { bubbles: true }));
-  };
-  draw();
-  return list;
-}
-
-/** @param {Entry} entry @param {() => void} remove */
-function entryShown(entry, remove) {
-  const scheme = choice(SCHEMES, entry.scheme, "scheme");
-  const first = { scheme: entry.scheme, id: entry.id };
-  const who = h("input", { "aria-label": "Who", value: entry.id, oninput: () => (entry.id = withoutOldHash(who.value, first)) });
-  const password = h("input", {
-    type: "password",
-    "aria-label": "New password",
-    placeholder: "New password",
-    autocomplete: "new-password",
-    value: entry.password,
-    hidden: entry.scheme !== "digest",
-    oninput: () => (entry.password = password.value),
-  });
-  const role = roleChoice(entry);
-  const holder = h("span", { class: "holder" });
-  const showHolder = () => {
-    if (entry.scheme !== "role") return fill(holder, who);
-    fill(holder, role.select);
-    role.load();
-  };
-  showHolder();
-  scheme.addEventListener("change", () => {
-    entry.scheme = scheme.value;
-    // An id means nothing in another scheme: "anyone" would become the name of a user.
-    entry.id = who.value = entry.scheme === first.scheme ? first.id : entry.scheme === "world" ? "anyone" : "";
-    entry.password = password.value = "";
-    password.hidden = entry.scheme !== "digest";
-    showHolder();
-  });
-  const rights = RIGHTS.map((right) => {
-    const box = h("input", { type: "checkbox", checked: entry.may.includes(right), onchange: () => toggle(entry, right) });
-    return h("label", { class: "check" }, box, right);
-  });
-  return h("fieldset", {}, scheme, holder, password, rights, button({ icon: "close", label: "Remove this entry", onclick: remove }));
-}
-
-/**
- * Drop the hash of a renamed digest user, so that the server asks for a password. The hash fits only the old name.
- * @param {string} id @param {{scheme: string, id: string}} first the entry before it was edited
- */
-function withoutOldHash(id, first) {
-  const [user, hash] = id.split(":");
-  return first.scheme === "digest" && id !== first.id && hash === first.id.split(":")[1] ? user : id;
-}
-
-/** @param {Entry} entry @param {string} right */
-function toggle(entry, right) {
-  entry.may = entry.may.includes(right) ? entry.may.filter((each) => each !== right) : [...entry.may, right];
 }

@@ -7,10 +7,15 @@ import { difference } from "./diff.js";
 import { nameOf, size } from "./display.js";
 import { fill, h } from "./dom.js";
 import { hasByteOrderMark, oneLine, pretty, recognise, syntaxError, text } from "./formats.js";
-import { ownWrite, seen } from "./writes.js";
+import { isPushedFolder, LISTING, ownWrite, seen } from "./writes.js";
 
 /** @typedef {import("./writes.js").Znode} Znode */
 /** @typedef {Uint8Array<ArrayBuffer>} Data */
+
+const LISTING_RISK = "If you change the listing, the folder can lose its label and its hosts, and later pushes their trial.";
+
+/** @param {Znode} znode */
+const listingWarning = (znode) => (isPushedFolder(znode) ? h("p", { class: "alarm" }, `${LISTING} ${LISTING_RISK} To change a file, open that file.`) : null);
 
 /** @param {string} value */
 const encoded = (value) => new TextEncoder().encode(value);
@@ -97,7 +102,7 @@ export function edit(znode) {
     title: `Edit ${znode.path}`,
     does: "Show the difference",
     isWide: true,
-    body: [draft.conflict.element, hint, isUnfolded ? h("label", { class: "check" }, folds, "Save the JSON on one line, as it is stored now") : null],
+    body: [listingWarning(znode), draft.conflict.element, hint, isUnfolded ? h("label", { class: "check" }, folds, "Save the JSON on one line, as it is stored now") : null],
     act: async () => {
       const wrong = warning();
       const isFolded = folds.checked && !wrong;
@@ -106,7 +111,7 @@ export function edit(znode) {
       if (after === stored || (isFolded && area.value === unfolded)) throw new Error(draft.conflict.count ? "Your version is now the same as theirs." : "You have not changed anything yet.");
       const saved = encoded(mark + after);
       const change = folds.checked && unfolded !== stored ? difference(encoded(unfolded ?? ""), encoded(area.value)) : difference(draft.stored, saved);
-      return draft.review(saved, await change, wrong);
+      return draft.review(saved, await change, isPushedFolder(znode) ? LISTING_RISK : wrong);
     },
   });
 }
@@ -123,7 +128,7 @@ function replaceByFile(znode) {
   dialog({
     title: `Replace the data of ${znode.path}`,
     isWide: true,
-    body: [h("p", {}, "This data is binary or too long to edit here. Choose a file to replace it with."), draft.conflict.element],
+    body: [listingWarning(znode), h("p", {}, "This data is binary or too long to edit here. Choose a file to replace it with."), draft.conflict.element],
     act: async () => {
       const data = new Uint8Array(await file.files[0].arrayBuffer());
       if (draft.conflict.count) return draft.review(data, await difference(draft.stored, data));

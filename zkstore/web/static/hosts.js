@@ -103,7 +103,7 @@ function shown({ group, lines, line_count, head_count, unreadable_count, expecte
     rows.length + missing.length > 0 && table(["Host", "Path", "State", "Version", "Problem"], [...missing, ...rows]),
     past.left_count > missing.length && remark(`and ${counted(past.left_count - missing.length, "other missing host")}`),
     past.error && remark(`Stopped pushes and missing hosts cannot be shown: ${past.error}`),
-    line_count > rows.length && remark(`and ${counted(line_count - rows.length, "other")}`),
+    line_count > rows.length && remark(`and ${counted(line_count - rows.length, "other")}, which "zkstore hosts" lists`),
     unreadable_count > 0 && remark(`You may not read ${counted(unreadable_count, "report")}.`),
   ];
 }

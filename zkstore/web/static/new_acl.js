@@ -1,8 +1,8 @@
 /** The choice of a new znode's ACL. The server tells the default for the parent, which changes while the user types a path. */
+import { aclEditor } from "./acl_editor.js";
 import { apiPost } from "./api.js";
 import { choice, field } from "./dialog.js";
 import { fill, h } from "./dom.js";
-import { aclEditor } from "./edit_acl.js";
 import { RIGHTS } from "./writes.js";
 
 /** @typedef {import("./writes.js").Entry} Entry */

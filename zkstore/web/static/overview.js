@@ -1,6 +1,6 @@
 import { about } from "./about.js";
 import { apiGet } from "./api.js";
-import { txnShown } from "./changes.js";
+import { txnsShown } from "./changes.js";
 import { hourChart, meter, percent } from "./charts.js";
 import { clientAddress, counted, duration, minute, number, passed, rate, size, time } from "./display.js";
 import { button, fill, h, table } from "./dom.js";
@@ -51,7 +51,7 @@ export class OverviewView {
   /** @param {any} found */
   drawTxns({ txns, until }) {
     this.zxid = until;
-    refill(this.txns, txns.length ? txns.map(txnShown) : h("p", { class: "quiet box" }, "Nothing has changed yet."));
+    refill(this.txns, txns.length ? txnsShown(txns) : h("p", { class: "quiet box" }, "Nothing has changed yet."));
   }
 
   /** @param {import("./router.js").Place} place its `tab` names the minute, in ms since 1970 */

@@ -3,9 +3,9 @@ import { about } from "./about.js";
 import { confirmDialog, note } from "./dialog.js";
 import { aclDifference, rowsShown } from "./diff.js";
 import { counted, number, size } from "./display.js";
-import { fill, h } from "./dom.js";
+import { button, fill, h } from "./dom.js";
 import { Questions } from "./questions.js";
-import { aclLines, ownWrite } from "./writes.js";
+import { aclLines, doing, ownWrite } from "./writes.js";
 
 /** @typedef {Record<string, string>} Answers the parameters that answer a preview's questions */
 
@@ -42,12 +42,19 @@ export async function review(action) {
       });
   });
   if (about.may_write) questions.add(plan);
-  const steps = h("div", { class: "plan" }, planShown(plan));
+  /** Return the steps from an index on. They must be those of the preview that the user will confirm. @param {number} first */
+  const stepsFrom = async (first) => {
+    const { mark, count, steps: found } = await action.plan({ ...answers, first_step: String(first) });
+    if (mark === plan.mark && count === plan.count) return found;
+    await renew();
+    throw new Error("These znodes have changed since the preview, so it begins anew.");
+  };
+  const steps = h("div", { class: "plan" }, planShown(plan, stepsFrom));
   const content = h("div", { class: "preview", tabindex: "0" }, questions.element, steps);
   const renew = async () => {
     plan = await action.plan(answers);
     questions.add(plan);
-    fill(steps, planShown(plan));
+    fill(steps, planShown(plan, stepsFrom));
     content.scrollTop = 0;
     fill(content.closest("form").querySelector("[type=submit]"), action.does(plan.count));
   };
@@ -88,11 +95,22 @@ async function report(action, { count, omitted, warnings }) {
   action.showResult();
 }
 
-/** @param {any} plan */
-function planShown(plan) {
+/** @param {any} plan @param {(first: number) => Promise<any[]>} stepsFrom */
+function planShown(plan, stepsFrom) {
   const access = [...plan.access, ...plan.new_access];
   const ephemerals = plan.ephemerals ? [`${counted(plan.ephemerals, "ephemeral znode")}, because ephemerals belong to their sessions`] : [];
-  const left = plan.count - plan.steps.length;
+  const steps = h("div", { class: "steps" }, plan.steps.map(stepShown));
+  const rest = h("p", { class: "quiet" });
+  const showMore = doing(async () => {
+    steps.append(...(await stepsFrom(steps.childElementCount)).map(stepShown));
+    showRest();
+  });
+  const showRest = () => {
+    const left = plan.count - steps.childElementCount;
+    rest.hidden = left <= 0;
+    fill(rest, left > 0 && [`and ${counted(left, "more write")} `, about.may_write && button({ text: "Show more", onclick: showMore })]);
+  };
+  showRest();
   const manner = plan.is_at_once ? "all at once" : "in several steps, which other clients can see";
   return [
     section("Access", access.length ? access : ["Nobody gains or loses access."], plan.access.length > 0),
@@ -100,8 +118,8 @@ function planShown(plan) {
     section("Take care", plan.cautions, true),
     section("Left out", [...plan.omissions, ...ephemerals], plan.omissions.length > 0),
     h("h3", {}, plan.count ? `${counted(plan.count, "write")}, ${manner}` : "There is nothing to write."),
-    h("div", { class: "steps" }, plan.steps.map(stepShown)),
-    left > 0 ? h("p", { class: "quiet" }, `and ${counted(left, "more write")}`) : null,
+    steps,
+    rest,
   ];
 }
 
@@ -114,7 +132,7 @@ function section(title, sentences, isAlarming) {
 
 /** @param {any} step */
 function stepShown(step) {
-  const head = [VERBS[step.do], " ", h("code", {}, step.path), step.do === "create" ? h("small", {}, aclLines(step.acl).join("\n")) : null];
+  const head = [VERBS[step.do], " ", h("code", {}, step.path), step.is_listing && ", a pushed folder's listing", step.do === "create" ? h("small", {}, aclLines(step.acl).join("\n")) : null];
   if (step.do === "setAcl") {
     return h("details", { open: true }, h("summary", {}, head), aclDifference(step.acl_was, step.acl));
   }
@@ -122,7 +140,7 @@ function stepShown(step) {
   if (!rows.length && !left) return h("p", {}, head);
   return h(
     "details",
-    { open: step.do === "set" },
+    { open: step.do === "set" && !step.is_listing },
     h("summary", {}, head),
     rows.length > 0 && rowsShown(rows),
     left > 0 && h("p", { class: "quiet" }, rows.length ? `Only the beginning is shown, without ${size(left)}.` : "This preview has too much data to compare this value too."),

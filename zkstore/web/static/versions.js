@@ -1,13 +1,14 @@
 import { about } from "./about.js";
 import { apiGet, bytes } from "./api.js";
 import { aclDifference, rowsShown } from "./diff.js";
-import { clientAddress, exactTime, passed, time, zxidBefore } from "./display.js";
+import { exactTime, passed, time, zxidBefore } from "./display.js";
 import { button, fill, h } from "./dom.js";
 import { fillOrExplain } from "./fallbacks.js";
 import { recognise, show } from "./formats.js";
 import { here, link } from "./router.js";
 import { undo } from "./subtrees.js";
 import { pastLink } from "./timeline.js";
+import { nameOfTxn, undoneAmong, undoTitle, versionTab, who } from "./txn_names.js";
 import { doing } from "./writes.js";
 
 const DONE = /** @type {Record<string, string>} */ ({
@@ -18,9 +19,6 @@ const DONE = /** @type {Record<string, string>} */ ({
   deleted: "deleted",
 });
 
-/** The tab of a znode's history that shows one txn. @param {string} zxid */
-export const versionTab = (zxid) => `history-${zxid}`;
-
 /** A znode's versions on the left, and the chosen one's change on the right. */
 class Versions {
   /** @param {string} path */
@@ -29,6 +27,9 @@ class Versions {
     this.zxid = "";
     /** @type {Map<string, HTMLElement>} */
     this.items = new Map();
+    /** @type {Map<string, boolean>} see `undoneAmong` */
+    this.undone = new Map();
+    this.isUndoable = true;
     this.list = h("div", { class: "version-list", role: "group", "aria-label": "Versions" });
     this.compared = h("div");
     this.element = h("div", { class: "versions" }, this.list, this.compared);
@@ -44,29 +45,42 @@ class Versions {
       const item = h(
         "button",
         { type: "button", class: version.what === "deleted" ? "version deleted" : "version", "aria-pressed": false, onclick },
-        h("strong", {}, version.what === "data" ? `Version ${version.version}${version.is_trial ? ", by a trial" : ""}` : (DONE[version.what] ?? version.what)),
+        h("span", {}, h("strong", {}, titleOf(version)), " ", h("span", { class: "tag undone", hidden: true }, "undone")),
         h("time", { title: exactTime(version.time_ms) }, version.time_ms ? [`${time(version.time_ms)} · `, passed(version.time_ms)] : "before the history begins"),
+        version.what === "data" && h("small", {}, `data version ${version.version}`),
         who(version),
       );
       this.items.set(keyOf(version), item);
       if (version.found_at) this.list.append(item);
       else this.list.prepend(item);
     }
+    this.undone = undoneAmong(found);
+    for (const version of found) this.items.get(keyOf(version))?.querySelector(".undone")?.toggleAttribute("hidden", !this.undone.get(version.zxid));
+    if (this.undone.has(this.zxid)) this.compared.querySelector(".actions > button")?.remove();
   }
 
   /** @param {any} version */
   async choose(version) {
     this.zxid = version.zxid;
     for (const [key, item] of this.items) item.ariaPressed = String(key === keyOf(version));
+    const isUndoable = this.isUndoable && !version.is_trial && !version.is_ephemeral && !this.undone.has(version.zxid);
     const shown = h("div", { class: "compared" }, h("p", { class: "quiet" }, "Reading the history …"));
     fill(this.compared, shown); // Nobody must press the buttons of the previous version meanwhile.
-    await fillOrExplain(shown, "this znode's history", async () => fill(shown, await changeShown(this.path, version)));
+    await fillOrExplain(shown, "this znode's history", async () => fill(shown, await changeShown(this.path, version, isUndoable)));
   }
 
   scrollToChosen() {
     const chosen = this.list.querySelector("[aria-pressed=true]");
     if (chosen) this.list.scrollTop = chosen.offsetTop - this.list.firstChild.offsetTop - this.list.clientHeight / 3;
   }
+}
+
+/** A version's number is no part of its title, where it would pass for a deploy's label. @param {any} version */
+function titleOf(version) {
+  if (version.is_trial) return "rewritten by a trial";
+  const [name, done] = [nameOfTxn(version), DONE[version.what] ?? version.what];
+  if (!name) return done;
+  return version.what === "data" ? name : `${name}: ${done}`;
 }
 
 /** One txn may change a znode several times. @param {any} version */
@@ -83,12 +97,14 @@ export async function versions(body, path, asOf = "") {
   // A newer change only adds to the list, so that the user can go on reading.
   const kept = last?.path === path && last.zxid === named && last.compared.querySelector(".actions") ? last : null;
   const shown = (last = kept ?? new Versions(path));
-  const older = h("p", { class: "quiet", hidden: true }, "There are older versions. ", h("code", {}, "zkstore inspect DIR history PATH"), " lists them all.");
+  const lister = about.is_live ? "zkstore history PATH --limit 0" : "zkstore inspect DIR history PATH";
+  const older = h("p", { class: "quiet", hidden: true }, "There are older versions. ", h("code", {}, lister), " lists them all", about.is_live ? " for a super user." : ".");
   fill(body, kept ? [kept.element, older] : h("p", { class: "quiet" }, "Reading the history …"));
   kept?.scrollToChosen();
-  const { versions: found, is_cut: isCut } = await apiGet("versions", { path });
+  const { versions: found, is_cut: isCut, is_undoable: isUndoable } = await apiGet("versions", { path });
   if (!found.length) return fill(body, h("p", { class: "quiet box" }, "You may not see this znode's history, because its earlier ACL did not let you read it."));
   older.hidden = !isCut;
+  shown.isUndoable = isUndoable;
   shown.add(found);
   if (kept) return;
   fill(body, shown.element, older);
@@ -102,8 +118,8 @@ export async function versions(body, path, asOf = "") {
 /** Name a txn in the URL, so that neither a reload nor a newer change replaces it. @param {string} zxid */
 const keep = (zxid) => history.replaceState(null, "", link({ tab: versionTab(zxid) }));
 
-/** Render what one txn did to a znode, with its buttons. @param {string} path @param {any} version */
-async function changeShown(path, version) {
+/** Render what one txn did to a znode, with its buttons. @param {string} path @param {any} version @param {boolean} isUndoable */
+async function changeShown(path, version, isUndoable) {
   const { zxid, found_at: foundAt } = version;
   const keeps = () => keep(zxid);
   const head = (/** @type {string} */ title, /** @type {any[]} */ ...actions) =>
@@ -121,24 +137,15 @@ async function changeShown(path, version) {
   if (!own && !version.what) throw new Error(`The history that you may see has no change of this znode at ${zxid}.`);
   const isCreateOrDelete = ["created", "deleted"].includes(version.what);
   const rows = own?.difference ?? [];
-  const undoes = doing(() => undo(`Undo ${zxid}`, { what: "txn", path, at: zxid }));
+  const undoes = doing(() => undo(undoTitle(version), { what: "txn", path, at: zxid }));
   return [
     head(
       `What ${zxid} ${isCreateOrDelete ? version.what : "changed"}`,
       version.what !== "created" && tree(before, "See the tree before"),
       version.what !== "deleted" && tree(zxid, "See the tree then"),
-      about.may_write && !version.is_trial && button({ icon: "undo", text: "Undo this", onclick: undoes }),
+      about.may_write && isUndoable && button({ icon: "undo", text: "Undo this", onclick: undoes }),
     ),
     own?.acls && aclDifference(own.acls[0], own.acls[1]),
     isCreateOrDelete && !rows.length ? h("p", { class: "quiet box" }, "A znode without data.") : (rows.length > 0 || !own?.acls) && rowsShown(rows),
   ];
-}
-
-/** Render the author of a write, as far as the user may see it. @param {{session: string, origin?: {address: string, names: string[]} | null}} what */
-export function who({ session, origin }) {
-  if (session === "server") return h("small", {}, "by the server itself");
-  if (!session) return null;
-  const names = origin?.names.length ? origin.names.join(", ") : "";
-  const from = origin?.address ? `from ${clientAddress(origin.address)}` : `session ${session}`;
-  return h("small", { title: `session ${session}` }, [names, from].filter(Boolean).join(" "));
 }

@@ -40,6 +40,11 @@ export const requests = (name, order) => ({
   write: (/** @type {string} */ mark, answers = {}) => apiPost(name, { ...order, ...answers, mark }),
 });
 
+/** Return whether a znode is a pushed folder, by the first line of its listing. @param {Znode} znode */
+export const isPushedFolder = ({ data }) => /^zkstore (folder|pushed)( \d+)?\n/.test(atob((data ?? "").slice(0, 40)));
+
+export const LISTING = "This value is the folder's listing. In it, zkstore push notes the files that it has written, its label and the hosts.";
+
 /** Name whom an ACL entry is for, without a digest. @param {Entry} entry */
 export const holderOf = ({ scheme, id }) => `${scheme}:${scheme === "digest" ? id.split(":")[0] : id}`;
 

@@ -5,7 +5,6 @@ import { create } from "./create.js";
 import { attempt, dialog, note } from "./dialog.js";
 import { ago, counted, duration, join, nameOf, number, passed, size, time } from "./display.js";
 import { button, fill, h, icon } from "./dom.js";
-import { editAcl } from "./edit_acl.js";
 import { edit } from "./edit_data.js";
 import { closed, fillOrExplain } from "./fallbacks.js";
 import { redraw, refill } from "./focus.js";
@@ -16,9 +15,8 @@ import { roleMembers } from "./roles.js";
 import { here, link, ROOT_TAB } from "./router.js";
 import { copy, importFile, remove, undo } from "./subtrees.js";
 import { pastLink } from "./timeline.js";
-import { versions } from "./versions.js";
 import { VirtualList } from "./virtual_list.js";
-import { doing, RIGHTS } from "./writes.js";
+import { doing, isPushedFolder, LISTING, RIGHTS } from "./writes.js";
 
 /** @typedef {import("./writes.js").Znode} Znode */
 /** @typedef {import("./router.js").Place} Place */
@@ -28,6 +26,23 @@ const FEW_CHILDREN = 1000;
 const COLOURED_MAX = 50_000;
 const JSON_TOKEN = /("(?:[^"\\]|\\.)*"|-?\d[\d.eE+-]*|true|false|null)/;
 const TABS = { "": "Value", children: "Children", access: "Access", history: "History" };
+
+/** A browser never repeats a failed import. @returns {never} */
+function lacksScript() {
+  throw new Error("The server has not sent this part of the page. Reload the page.");
+}
+
+/** Most visits need neither the history nor the ACL's dialog, so they are not part of the first load. @type {any} */
+let historyScript = null;
+
+/** Once its script is there, this must draw at once, or a redraw would lose the user's place. @param {HTMLElement} body @param {string} path */
+async function versions(body, path, asOf = "") {
+  historyScript ??= await import("./versions.js").catch(lacksScript);
+  return historyScript.versions(body, path, asOf);
+}
+
+/** @param {Znode} znode */
+const editAcl = async (znode) => (await import("./edit_acl.js").catch(lacksScript)).editAcl(znode);
 
 /** The pane that shows one znode: its value, children, ACL and history. */
 export class ZnodePane {
@@ -174,9 +189,12 @@ export class ZnodePane {
     const { path, at } = place;
     const bringBack = doing(() => undo(`${path} as it was`, { what: "since", path, at }));
     const may = (/** @type {string} */ right) => !at && about.may_write && znode.may.includes(right);
+    const edits = doing(() => edit(znode));
+    const isFolder = isPushedFolder(znode);
     const menu = h(
       "div",
       { class: "menu", popover: "", id: "more" },
+      may("write") && isFolder ? button({ text: "Edit the listing", onclick: edits }) : null,
       may("create") ? button({ text: "Import", onclick: () => importFile(znode.path) }) : null,
       fileLink("Export the subtree", "export", { path: znode.path, at }, "", "button"),
       fileLink("Save data as a file", "data", { path: znode.path, at }, nameOf(znode.path), "button"),
@@ -198,7 +216,7 @@ export class ZnodePane {
       "div",
       { class: "actions" },
       at ? button({ icon: "undo", text: "Bring this back", kind: "main", onclick: bringBack }) : null,
-      may("write") ? button({ icon: "edit", text: "Edit", kind: "main", title: "Edit (e)", onclick: doing(() => edit(znode)) }) : null,
+      may("write") && !isFolder ? button({ icon: "edit", text: "Edit", kind: "main", title: "Edit (e)", onclick: edits }) : null,
       may("create") && znode.kind !== "ephemeral"
         ? button({ icon: "add", text: "New", title: "New child (n)", onclick: () => create(znode) })
         : null,
@@ -328,6 +346,7 @@ async function value(body, znode, at, figures, chosen) {
   fill(formats, FORMATS.map((format) => h("button", { type: "button", onclick: () => choose((chosen.format = format)) }, format)));
   fill(
     body,
+    isPushedFolder(znode) && h("p", { class: "quiet" }, LISTING, " The files are under ", h("a", { href: link({ tab: "children" }) }, "Children"), "."),
     znode.size > 0 && formats,
     znode.size > 0 ? shown : h("p", { class: "quiet box" }, znode.size < 0 ? "This znode has no data (null)." : "The data is empty."),
     znode.is_whole ? null : h("p", {}, "Only the beginning is shown. ", fileLink("Save all of it", "data", { path: znode.path, at }, nameOf(znode.path))),
@@ -434,8 +453,8 @@ function access(body, znode, place) {
     ),
     roleMembers(znode.acl),
     h("p", {}, about.may_write ? "You may " : "The ACL lets you ", sentence(znode.may.map((right) => (right === "delete" ? "delete it" : explained[/** @type {keyof typeof explained} */ (right)]))), about.may_write ? "." : ", but this view is read-only."),
-    h("p", { class: "quiet" }, "The parent's ACL decides who may delete a znode. Rights are not inherited. A super user may do everything."),
-    about.may_write && !place.at && znode.may.includes("admin") ? button({ icon: "edit", text: "Change", onclick: () => editAcl(znode) }) : null,
+    h("p", { class: "quiet" }, "The parent's ACL decides who may delete a znode. An ACL does not protect the znodes below. A super user may do everything."),
+    about.may_write && !place.at && znode.may.includes("admin") ? button({ icon: "edit", text: "Change", onclick: doing(() => editAcl(znode)) }) : null,
   );
 }
 

@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final
 
 from zkstore import errors
+from zkstore.deploy.formats import listing
 from zkstore.model import acl as acls
 from zkstore.model.escaping import shorten
 from zkstore.restoring import counters, preview, scheduling
@@ -60,8 +61,10 @@ def _hash(term: Iterable[object]) -> str:
     return digest.hexdigest()[:24]
 
 
-def value(action: Action, bytes_max: int, allowance: Allowance = DEFAULT_ALLOWANCE) -> dict[str, Any]:
-    """Return the preview as JSON. Its size is bounded, so it has only the first steps."""
+def value(
+    action: Action, bytes_max: int, allowance: Allowance = DEFAULT_ALLOWANCE, first_step: int = 0
+) -> dict[str, Any]:
+    """Return the preview as JSON. Its size is bounded, so it has only some steps, from the index `first_step` on."""
     plan = action.plan
     schedule = scheduling.of(plan, bytes_max, allowance.advance_max)
     out_of_reach = counters.out_of_reach(plan, allowance.advance_max)
@@ -84,7 +87,7 @@ def value(action: Action, bytes_max: int, allowance: Allowance = DEFAULT_ALLOWAN
         "ephemerals": plan.ephemerals,
         "count": len(plan.steps),
         "counts": {verb: count for verb, count in counts.items() if count or verb != StepVerb.ADVANCE.value},
-        "steps": list(_first_steps(plan)),
+        "steps": list(_steps_from(plan, first_step)),
         "is_at_once": is_at_once,
     }
 
@@ -96,8 +99,8 @@ def first(sentences: Sequence[object]) -> list[str]:
     return [*shown, f"and {left:,} more"] if left else shown
 
 
-def _first_steps(plan: Plan) -> Iterator[dict[str, Any]]:
-    steps = plan.steps[:STEPS_SHOWN_MAX]
+def _steps_from(plan: Plan, first_step: int) -> Iterator[dict[str, Any]]:
+    steps = plan.steps[first_step : first_step + STEPS_SHOWN_MAX]
     with_new_acl = {step.path.encode() for step in steps if step.verb is StepVerb.SET_ACL}
     old_records = {
         path.decode(): current for path, current, _ in plan.changes if current is not None and path in with_new_acl
@@ -115,6 +118,8 @@ def _first_steps(plan: Plan) -> Iterator[dict[str, Any]]:
             compared_bytes += _data_bytes(step)
         else:
             shown |= {"difference": [], "bytes_left_out": _data_bytes(step)}
+        if listing.is_listing(step.data) or listing.is_listing(step.was):
+            shown["is_listing"] = True
         size += len(step.path) + acls.expanded_bytes(step.acl)
         if step.verb is StepVerb.CREATE:  # The new znode may inherit digests that the user may not see.
             shown["acl"] = values.acl_value(acls.redact(step.acl))
