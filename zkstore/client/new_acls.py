@@ -8,18 +8,19 @@ import shlex
 from collections.abc import Iterable, Sequence
 from typing import Final
 
+from zkstore.client import extensions
 from zkstore.client.acls import CREATOR_ACL
 from zkstore.client.operations import Operations
 from zkstore.client.transaction import in_batches
 from zkstore.errors import ClientError, NoAuthError
 from zkstore.model import acl as acls
+from zkstore.model import acl_marks
 from zkstore.model.acl import Acl, Identity, perm_letters
 from zkstore.model.escaping import escape_line
 from zkstore.model.identity_names import shown_id
 from zkstore.model.paths import ROOT
 from zkstore.model.public import opens, public_perms
 from zkstore.model.text_paths import child_of, parent_of
-lazy from zkstore.client import extensions
 
 UNREADABLE: Final = (Acl(0, "digest", "unknown:x"),)
 """Stands for an ACL that the user may not read. It is closed, and hidden."""
@@ -150,6 +151,8 @@ async def _advised(client: Operations, of_parent: tuple[Acl, ...]) -> tuple[Acl,
 
 def _can_be_advised(entry: Acl) -> bool:
     """Return False for the public, for super, and for an id that is hidden or may hold a bare password."""
+    if acl_marks.is_of_grant(entry):  # It belongs to the parent alone.
+        return False
     is_shown = not acls.is_hidden(entry) and shown_id(entry.scheme, entry.id) == entry.id
     return is_shown and entry.scheme != acls.SUPER.scheme and not public_perms((entry,))
 

@@ -162,6 +162,33 @@ def test_a_grant_that_overtakes_an_unfinished_one_misses_no_znode(team, before_w
     assert rights_of_all(team) == {frozenset([TEAM, "digest:bob:r", "digest:eve:r"])}
 
 
+def test_a_grant_below_an_unfinished_one_misses_no_znode(team, before_write):
+    interrupt_a_grant(team, before_write, f"{who('bob')}:r")
+    result = team.json("dev", "/shop/a", "--grant", f"{who('eve')}:r", "--apply")
+    assert result["changed"] == ["/shop/a", "/shop/a/b", "/shop/a/b/c"]
+
+
+@pytest.mark.parametrize("path", ["/shop/d", "/shop/a/b"], ids=["reached", "not reached"])
+def test_a_znode_that_is_closed_between_a_grant_and_its_repeat_stays_closed(team, before_write, path):
+    interrupt_a_grant(team, before_write, f"{who('bob')}:r")
+    team.access("lead", path, "--revoke", "digest:bob", "--apply")
+    assert list(team.json("lead", "/shop", "--grant", f"{who('bob')}:r", "--apply")["skipped"]) == [path]
+    assert MARKED.fullmatch(team.acl(path))
+
+
+def test_a_grant_writes_its_path_only_after_the_children_that_came_meanwhile(team, before_write):
+    def interrupt():
+        raise KeyboardInterrupt
+
+    for path in ("/shop/a", "/shop/b"):
+        team.create(path, TEAM)
+    before_write["/shop/a"] = lambda: team.root.create("/shop/new")
+    before_write["/shop/new"] = interrupt
+    team.access("lead", "/shop", "--grant", f"{who('bob')}:r", "--apply", code=130)
+    team.access("lead", "/shop", "--grant", f"{who('bob')}:r", "--apply")
+    assert team.acl("/shop/new") == team.acl("/shop") == f"{TEAM},digest:bob:r"
+
+
 def test_an_unfinished_grant_opens_no_secret_to_the_next(team, before_write):
     team.create("/shop/bobs", f"{TEAM},{who('bob')}:r")
     team.create("/shop/bobs/key", TEAM)

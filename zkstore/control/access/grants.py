@@ -25,7 +25,10 @@ class Grant:
         done: the znodes that have got the entry. They do not get it twice, since somebody may have revoked it.
     """
 
-    def __init__(self, top: str, top_acl: tuple[Acl, ...], entry: Acl, caller: Collection[Identity]) -> None:
+    def __init__(
+        self, top: str, top_acl: tuple[Acl, ...], entry: Acl, caller: Collection[Identity], unfinished: Collection[Acl]
+    ) -> None:
+        """`unfinished` has the marks of the unfinished grants above `top`."""
         self.top = top
         self.entry = entry
         self.planned = {top}
@@ -33,7 +36,7 @@ class Grant:
         self._caller = caller
         self._who = Identity(entry.scheme, entry.id)
         self._old_perms = rights_in(top_acl).get(self._who)
-        self._unfinished = set(filter(acl_marks.is_of_grant, top_acl))
+        self._unfinished = {*unfinished, *filter(acl_marks.is_of_grant, top_acl)}
         # Each reached znode's ACL, at the first look and at the last one. A new child may have inherited either.
         self._first_acls = {top: top_acl}
         self._last_acls = {top: top_acl}

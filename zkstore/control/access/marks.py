@@ -6,7 +6,7 @@ parent loses WHO's letters, that difference would go. So the znode first gets a 
 Each protected znode has a mark of its own, so that a secret still differs from a marked folder around it.
 """
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from functools import cache
 
 from zkstore.control.access.rules import ANYBODY, perms_of, rights_in, without
@@ -16,23 +16,30 @@ from zkstore.model.text_paths import parent_of
 
 
 def needed(
-    who: Identity, losses: Mapping[str, int], acls: Mapping[str, tuple[Acl, ...]], czxids: Mapping[str, int]
+    who: Identity,
+    losses: Mapping[str, int],
+    acls: Mapping[str, tuple[Acl, ...]],
+    czxids: Mapping[str, int],
+    unfinished_above: Collection[Acl],
 ) -> dict[str, Acl]:
     """Return the mark for each znode that needs one, if WHO loses the permissions `losses` on these paths.
 
     The znodes below a protected one that have its ACL get its mark too, so that a grant on it still reaches them.
+    While a grant to WHO is unfinished further up, the top znode is protected too, or that grant would reach it.
     """
     is_protected = cache(_is_protected)
     distinct = set(acls.values())
-    unfinished = {entry for acl in distinct for entry in acl if acl_marks.is_of_grant_to(entry, who)}
+    above = {entry for entry in unfinished_above if acl_marks.is_of_grant_to(entry, who)}
+    unfinished = above | {entry for acl in distinct for entry in acl if acl_marks.is_of_grant_to(entry, who)}
     # These differ from their parents only because a grant has not got that far.
     ahead = {acl for acl in distinct if acl_marks.of_grant(Acl(perms_of(who, acl), *who)) in unfinished}
     marks: dict[str, Acl] = {}
     for path in sorted(acls):
         parent = parent_of(path)
         if path == "/" or parent not in acls:
-            continue
-        if acls[path] not in ahead and is_protected(who, losses.get(parent, 0), acls[path], acls[parent]):
+            if above:
+                marks[path] = acl_marks.of_secret(path, czxids[path])
+        elif acls[path] not in ahead and is_protected(who, losses.get(parent, 0), acls[path], acls[parent]):
             marks[path] = acl_marks.of_secret(path, czxids[path])
         elif parent in marks and rights_in(acls[path]) == rights_in(acls[parent]):
             marks[path] = marks[parent]

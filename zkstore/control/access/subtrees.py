@@ -3,7 +3,7 @@
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from zkstore.client import internals
+from zkstore.client import internals, new_acls
 from zkstore.control.access import marks, names, rules
 from zkstore.control.access.grants import Grant
 from zkstore.control.access.outcome import Outcome
@@ -11,10 +11,12 @@ from zkstore.control.access.rules import ANYBODY, Revoke, RoleState
 from zkstore.control.access.stored import Findings, StoredAcls
 from zkstore.errors import ClientError, NoAuthError
 from zkstore.model import acl as acls
+from zkstore.model import acl_marks
 from zkstore.model import roles as role_acls
 from zkstore.model.acl import ROLE, Acl, Identity
 from zkstore.model.identity_names import identity_text
 from zkstore.model.paths import is_reserved
+from zkstore.model.text_paths import ancestors
 from zkstore.restoring.logins import Rights
 from zkstore.restoring.recursive import is_internal
 
@@ -53,7 +55,8 @@ async def grant(stored: StoredAcls, top: str, entry: Acl, *, is_applied: bool) -
     who = rules.with_hash(Identity(entry.scheme, entry.id), acl, top)
     if who.scheme == ROLE and (await stored.role(who.id)).state is RoleState.MISSING:
         raise missing_role(who.id)
-    wanted = Grant(top, acl, Acl(entry.perms, *who), stored.caller)
+    unfinished = await _unfinished_above(stored, top)
+    wanted = Grant(top, acl, Acl(entry.perms, *who), stored.caller, unfinished)
     is_wanted = _may_get_grant(stored, top)
     _refuse_lockout(stored, top, acl, wanted.entry)
 
@@ -68,7 +71,7 @@ async def grant(stored: StoredAcls, top: str, entry: Acl, *, is_applied: bool) -
     marked = Findings()
     if lost:
         before = await stored.walk(top, is_wanted=is_wanted)
-        needed = marks.needed(who, dict.fromkeys(plan.changed, lost), before.acls, before.czxids)
+        needed = marks.needed(who, dict.fromkeys(plan.changed, lost), before.acls, before.czxids, unfinished)
         marked = await _mark_protected(stored, top, needed, is_applied=is_applied)
         if marked.problems:
             return Outcome(problems=_problems(marked.problems))
@@ -89,6 +92,13 @@ async def grant(stored: StoredAcls, top: str, entry: Acl, *, is_applied: bool) -
     if entry.perms == acls.ALL and is_root:
         outcome.notes.append("all rights on / make an admin. For a role, that goes for its members and its managers")
     return outcome
+
+
+async def _unfinished_above(stored: StoredAcls, top: str) -> set[Acl]:
+    """Return the marks of the unfinished grants on the ancestors of `top`, as far as the caller may read them."""
+    above = ancestors(internals.chroot_of(stored.client).to_server(top).decode())
+    found = await stored.ask(new_acls.acls_of, stored.server, above)
+    return {entry for acl in found.values() for entry in acl if acl_marks.is_of_grant(entry)}
 
 
 def _refuse_lockout(stored: StoredAcls, top: str, acl: tuple[Acl, ...], entry: Acl) -> None:
@@ -119,18 +129,28 @@ async def _apply_grant(stored: StoredAcls, wanted: Grant, is_wanted: Callable[[s
     if not problems and len(below) > 1:
         marked = await stored.change(top, wanted.mark_unfinished, tree=stored.client, is_written=True)
         problems = marked.problems or await write(below[:-1])
+    if not problems:
+        # A child that was created meanwhile may have inherited the old ACL. Once `top` is written, no repeat finds it.
+        late = await stored.walk(
+            top, wanted.step, is_written=lambda path: path != top, is_wanted=is_wanted, roles=roles
+        )
+        changed |= late.changed - {top}
+        problems = late.problems
     if problems:
         unfinished = f"{top} has not got the grant, so that a repeat can finish it"
         return Outcome(sorted(changed), problems=[*_problems(problems), unfinished])
     if problems := await write([top]):
         return Outcome(sorted(changed), problems=_problems(problems))
 
-    # A child that was created meanwhile may have inherited the old ACL.
-    last = await stored.walk(top, wanted.step, is_written=lambda _: True, is_wanted=is_wanted, roles=roles)
+    def is_new(path: str) -> bool:
+        return path not in late.acls and is_wanted(path)
+
+    last = await stored.walk(top, wanted.step, is_written=lambda _: True, is_wanted=is_new, roles=roles)
     changed |= last.changed
-    skipped = last.skipped | dict.fromkeys(last.unreadable - changed, _MAY_NOT_READ)
+    unreadable = late.unreadable | last.unreadable
+    skipped = late.skipped | last.skipped | dict.fromkeys(unreadable - changed, _MAY_NOT_READ)
     outcome = Outcome(sorted(changed), skipped, _problems(last.problems))
-    if (last.unreadable | last.unlisted) & changed:
+    if (unreadable | late.unlisted | last.unlisted) & changed:
         outcome.notes.append("you may no longer read all these znodes, so their newest children were not checked")
     return outcome
 
@@ -146,7 +166,7 @@ async def revoke(stored: StoredAcls, top: str, who: Identity, *, is_applied: boo
     before = await stored.walk(top, is_wanted=_is_for_users(stored))
     letters = {acl: rules.perms_of(who, acl) for acl in set(before.acls.values())}
     losses = {path: letters[acl] for path, acl in before.acls.items()}
-    needed = marks.needed(who, losses, before.acls, before.czxids)
+    needed = marks.needed(who, losses, before.acls, before.czxids, await _unfinished_above(stored, top))
     marked = await _mark_protected(stored, top, needed, is_applied=is_applied)
 
     # A walk that has changed something may have missed a new child. Only one without a change proves the result.
