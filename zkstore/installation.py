@@ -39,12 +39,13 @@ _CYTHON: Final = "Cython~=3.3.2"  # 3.3.0 writes invalid C, and a feature releas
 _GET_COMPILER: Final = "install gcc and the C library's headers (Debian: apt install gcc libc6-dev)"
 _GET_GCC: Final = "it needs gcc 10 or later with its library libgcov; install that, and name it in CC"
 # The training imports the extension from the folder that is its first argument, and leaves an installed one alone.
+# `pinned_modules` would take a `from` line here for a real import, and pin the whole server for each command.
 _TRAINING: Final = """
 import sys
 from zkstore import native
 native.__path__.insert(0, sys.argv[1])
-from zkstore.testing import training
-training.main(sys.argv[2])
+import zkstore.testing.training
+zkstore.testing.training.main(sys.argv[2])
 """
 _TRAINING_S_MAX: Final = 900  # This leaves room for a slow disk, or an emulated processor.
 _TRAINING_NEEDS: Final = "The training needs zkstore's dependencies, free ports on 127.0.0.1, and 1 GB in TMPDIR"
