@@ -78,7 +78,7 @@ def print_outcome(
 
 def _replaced_text(push: Push, prepared: Prepared) -> Iterator[str]:
     """Name the last push, for those who use labels."""
-    if not (push.stamp.label or prepared.tree.versions.has_label()):  # This spares the search for edits.
+    if not (push.stamp.label or prepared.tree.has_label()):  # This spares the search for edits.
         return
     last = prepared.replaced
     if last is None or not (last.label or push.stamp.label) or not push_sender.changes_of(push, prepared):

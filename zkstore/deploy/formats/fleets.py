@@ -81,9 +81,9 @@ def _is_copy_of(fleets: Collection[Fleet], path: str, header: Header) -> bool:
 
 
 def _header_with_group(data: bytes | None) -> Header | None:
-    found = _parse(data)
-    if found and found.header and found.header.group and is_path(found.header.group):
-        return found.header
+    header = listing.header_in(data)
+    if header and header.group and is_path(header.group):
+        return header
     return None
 
 

@@ -148,6 +148,14 @@ def parse(path: str, data: bytes | None) -> Listing | None:
     return Listing({name: mark for name, _, mark in entries if name}, _header_of(lines[0]))
 
 
+def header_in(data: bytes | None) -> Header | None:
+    """Return the header of a listing 2, without reading its names. Return None for any other value."""
+    if data is None or not data.startswith(_FIRST_LINE_2):
+        return None
+    line, _, _ = data.removeprefix(_FIRST_LINE_2).partition(b"\n")
+    return _header_of(line.decode(errors="replace"))
+
+
 def parse_to_rewrite(path: str, data: bytes | None) -> Listing | None:
     """Like `parse`, but also refuse a later minor version, whose new facts a rewrite would drop."""
     found = parse(path, data)

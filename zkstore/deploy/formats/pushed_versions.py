@@ -85,10 +85,6 @@ class Listings:
     def is_listed_file(self, path: str) -> bool:
         return listing.is_listed_file(self.mark(path), self._znodes[path][0])
 
-    def has_label(self) -> bool:
-        """Return whether any listing has the label of a push."""
-        return any(each.header and each.header.label for each in self._listings.values())
-
     def version_at(self, path: str) -> PushedVersion | None:
         """Return the last push in the subtree at `path`, or None if no listing tells.
 

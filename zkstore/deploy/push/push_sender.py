@@ -80,7 +80,8 @@ async def run(
 
     Raises ClientError and RequestError.
     """
-    if reserved := next((path for path in push.wanted if tree_reading.is_reserved(client, path)), None):
+    topmost = (path for path in push.wanted if path == push.top or path.count("/") == 1)  # The others are below these.
+    if reserved := next((path for path in topmost if tree_reading.is_reserved(client, path)), None):
         raise errors.ClientError(f"{reserved} belongs to the servers; push to another path")
     unanswered: Prepared | None = None
     with anyio.CancelScope() as outage:

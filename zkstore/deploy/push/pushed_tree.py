@@ -67,6 +67,11 @@ class PushedTree:
     def last_push(self) -> PushedVersion | None:
         return self.versions.version_at(self.top)
 
+    def has_label(self) -> bool:
+        """Return whether any listing has the label of a push."""
+        headers = (listing.header_in(data) for data, _ in self.folders.values())
+        return any(header and header.label for header in headers)
+
     def mark(self, path: str) -> str | None:
         """Return a znode's mark in its parent's listing, or None if it is not listed."""
         parent, name = split(path)
