@@ -23,9 +23,6 @@ GROUPS: Final = {
         "bench-fairness": Command("bench.bystander", "measure how long a light client waits beside heavy ones"),
         "bench-client": Command("bench.client_benchmark", "compare the client with kazoo"),
         "bench-mirror": Command("bench.mirror_benchmark", "compare the client's mirror with TreeCache, or time follow"),
-        "bench-observer-sync": Command("bench.observer_benchmark", "measure how soon an observer catches up *"),
-        "bench-observer-lag": Command("bench.observer_pace", "measure an observer's lag behind a fast leader"),
-        "bench-web-ui": Command("bench.web_ui_benchmark", "measure the web UI on a large tree (needs Chromium)"),
     },
     "Work with your own servers": {
         "load": Command("bench.load_command", "put a load, a workload or your script on a server"),

@@ -12,9 +12,6 @@ client_benchmark    zkstore's client against kazoo, or against an earlier releas
 programs            runs ordinary client programs on this code or a release, each under `program_probe`
 mirror_benchmark    the client's mirror against kazoo's and Curator's TreeCache
 folder_followers    for mirror_benchmark: from a txn to the synced files of `zkstore follow`, and a push's trial
-observer_benchmark  `zkstore observe` on an Apache ensemble
-observer_pace       `zkstore observe` behind a fake leader that is faster than a real ensemble
-web_ui_benchmark    the web UI on a large tree
 
 The load generator is in `workloads/`, and `load_command` is its command line.
 """
