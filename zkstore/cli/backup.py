@@ -21,6 +21,7 @@ from zkstore.cli.common.progress import progress_to_stderr
 from zkstore.cli.common.verdict import Result, conclude
 from zkstore.client import connect_string
 from zkstore.common import file_status
+from zkstore.common.abridging import first_few
 from zkstore.common.clock import wall_ms
 from zkstore.control.committed import why_stopped_member_lags
 from zkstore.errors import (
@@ -176,9 +177,8 @@ def _back_up(options: argparse.Namespace, report: Report) -> Result:
         if rotation.deleted_for_space:
             report.warn(f"for lack of disk space, only {rotation.kept} of {options.keep} backups are kept")
         if others := rotation.others:
-            more = f" and {len(others) - 1} more" if len(others) > 1 else ""
             report.warn(
-                f"{others[0]}{more}: damaged, unreadable or of another"
+                f"{first_few(others, 1)}: damaged, unreadable or of another"
                 " history, so neither counted nor deleted. Use `zkstore verify`, and remove what you do not need"
             )
     if report.findings:

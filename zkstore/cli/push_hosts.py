@@ -10,6 +10,7 @@ import anyio
 from zkstore.cli.common import terminal
 from zkstore.cli.common.terminal import counted
 from zkstore.client import Client, report_reading
+from zkstore.common.abridging import first_few
 from zkstore.deploy.formats.fleets import Fleet
 from zkstore.deploy.formats.report_table import Arrival
 from zkstore.deploy.formats.reports import Report, head_count
@@ -122,8 +123,7 @@ class Deploy:
             return
         names = [each.name for each in targets]
         self.waves.append(names)
-        more = f" and {len(names) - _NAMED_MAX:,} more" if names[_NAMED_MAX:] else ""
-        _say(f"trying on {', '.join(names[:_NAMED_MAX])}{more}")
+        _say(f"trying on {first_few(names, _NAMED_MAX)}")
 
     def print_interruption(self) -> None:
         """After Ctrl-C, say what the trial has left behind. The hosts need no pusher to go back."""

@@ -1,5 +1,6 @@
 """Small utilities that every package may use. They know nothing of znodes or of the protocol.
 
+abridging    long lists in messages, cut down to their first few items
 alarm        a sleep that another task can end early
 background   blocking calls in a thread, for code that cannot await
 caches       a bound for a dict that serves as a cache

@@ -26,6 +26,7 @@ import anyio.to_thread
 
 from zkstore import errors, limits
 from zkstore.client.client import Client
+from zkstore.common.abridging import first_few
 from zkstore.common.progress import CountReport, Progress
 from zkstore.restoring import choices, containers, counters, planner, scheduling, sending, subtrees
 from zkstore.restoring.acl_steps import AclSteps
@@ -149,10 +150,9 @@ async def execute(
                 has_written=run.may_have_written, is_refused=isinstance(error, errors.RequestError)
             )
         if interim := run.acls.interim:
-            others = f" and {len(interim) - 1:,} more" if len(interim) > 1 else ""
+            named = first_few(sorted(interim), 1)
             error.add_note(
-                f"until you finish, {min(interim)}{others} may have a temporary ACL, which lets you write and can"
-                " refuse other clients"
+                f"until you finish, {named} may have a temporary ACL, which lets you write and can refuse other clients"
             )
         error.add_note(explain(run.stop_by(error)))
         raise

@@ -10,6 +10,7 @@ from enum import Enum
 from typing import Final, NamedTuple
 
 from zkstore import limits
+from zkstore.common.abridging import first_few
 from zkstore.model import acl as acls
 from zkstore.model.acl import READ, Acl, Identity
 from zkstore.model.forgetting import AMBIGUOUS_PLACEHOLDER
@@ -189,5 +190,4 @@ def _cautions(plan: Plan, schedule: scheduling.Schedule) -> list[str]:
 
 def listed(paths: Sequence[bytes]) -> str:
     """Name the first few paths, and count the others."""
-    named = ", ".join(map(text_of, paths[:_NAMED_MAX]))
-    return f"{named} and {len(paths) - _NAMED_MAX:,} more" if len(paths) > _NAMED_MAX else named
+    return first_few(paths, _NAMED_MAX, text_of)

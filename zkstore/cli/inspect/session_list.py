@@ -7,6 +7,7 @@ from zkstore.cli.common.screen import origin_text, origin_value, path_text, time
 from zkstore.cli.inspect.arguments import read_progress, view_of
 from zkstore.cli.inspect.context import Context
 from zkstore.cli.inspect.history import life_value
+from zkstore.common.abridging import first_few
 from zkstore.common.durations import duration_text
 from zkstore.errors import StorageError
 from zkstore.model.integers import hex_text, parse_long
@@ -103,8 +104,9 @@ def _ended(context: Context) -> int:
 
 
 def _paths_text(paths: list[str], options: argparse.Namespace) -> str:
-    shown = paths if options.paths else paths[:_PATHS_SHOWN_MAX]
-    return " ".join(shown) + (f" and {len(paths) - len(shown)} more" if len(paths) > len(shown) else "")
+    if options.paths:
+        return " ".join(paths)
+    return first_few(paths, _PATHS_SHOWN_MAX, separator=" ")
 
 
 def _parse_session_id(text: str) -> int:

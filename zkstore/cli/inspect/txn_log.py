@@ -13,6 +13,7 @@ from zkstore.cli.common.parsing import positive
 from zkstore.cli.common.screen import Screen, data_value, origin_text, origin_value, path_text, preview
 from zkstore.cli.inspect.arguments import path_of
 from zkstore.cli.inspect.context import Context
+from zkstore.common.abridging import first_few
 from zkstore.errors import RequestError, StorageError
 from zkstore.model import zxid as zxids
 from zkstore.model.escaping import escape_line
@@ -174,8 +175,7 @@ def _details(fields: dict[str, Any]) -> str:
     if "timeout_ms" in fields:
         words.append(f"timeout {fields['timeout_ms']} ms")
     if "paths" in fields:
-        paths = fields["paths"]
-        words.append(" ".join(map(path_text, paths[:5])) + (f" and {len(paths) - 5} more" if len(paths) > 5 else ""))
+        words.append(first_few(fields["paths"], 5, path_text, separator=" "))
     if "ending" in fields:
         words.append(f"({fields['ending']})")
     if "code" in fields:

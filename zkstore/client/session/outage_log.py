@@ -4,6 +4,7 @@ import logging
 from collections.abc import Callable, Sequence
 from typing import Final
 
+from zkstore.common.abridging import first_few
 from zkstore.model.integers import hex_text
 
 _REMIND_S: Final = 60.0
@@ -35,9 +36,7 @@ class OutageLog:
             self._warn("no connection for %.1f s (%s); still trying", self._now() - self._since_s, troubles)
 
     def lost_session(self, lost: str, troubles: str, watched: Sequence[str], *, renews: bool) -> None:
-        paths = ", ".join(watched[:_PATHS_MAX])
-        if len(watched) > _PATHS_MAX:
-            paths += f" and {len(watched) - _PATHS_MAX} more"
+        paths = first_few(watched, _PATHS_MAX)
         self._warn(
             "%s%s. Its ephemeral znodes and its watches%s end with it. %s",
             lost,

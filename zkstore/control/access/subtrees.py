@@ -4,6 +4,7 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from zkstore.client import internals, new_acls
+from zkstore.common.abridging import first_few
 from zkstore.control.access import marks, names, rules
 from zkstore.control.access.grants import Grant
 from zkstore.control.access.outcome import Outcome
@@ -232,12 +233,7 @@ def _judge_what_remains(outcome: Outcome, who: Identity) -> None:
 
     open_acls = {acl for acl in remaining if rules.rights_in(acl).get(ANYBODY)}
     if paths := [path for path, acl in outcome.znodes.acls.items() if acl in open_acls]:
-        outcome.notes.append(f"world:anyone still admits everybody, and so {name}, to {_first_of(paths)}")
-
-
-def _first_of(paths: list[str]) -> str:
-    more = f" and {len(paths) - 1:,} more" if len(paths) > 1 else ""
-    return min(paths) + more
+        outcome.notes.append(f"world:anyone still admits everybody, and so {name}, to {first_few(sorted(paths), 1)}")
 
 
 def missing_role(name: str) -> ClientError:

@@ -11,6 +11,7 @@ import anyio
 
 from zkstore.client.recipes.mirror import Mirror
 from zkstore.client.recipes.readings import Reading, Readings
+from zkstore.common.abridging import first_few
 from zkstore.deploy.follow.contents import NO_OFFER, Contents, Offered, UnreadableError, contents_of
 from zkstore.deploy.follow.probation import Probation, Release
 from zkstore.deploy.follow.reporter import WENT_BACK, Reporter
@@ -123,7 +124,7 @@ class Tracker:
             with anyio.move_on_after(left_s):
                 self._take(await anext(self._readings))
         if news := missing - self._told_missing:
-            self._say(f"going on without {_first_of(sorted(news))}, which somebody has deleted since the push")
+            self._say(f"going on without {first_few(sorted(news), 1)}, which somebody has deleted since the push")
         if isinstance(contents, Contents):
             self._told_missing = missing
         return self._reading, contents
@@ -259,8 +260,4 @@ class Tracker:
         if isinstance(error, UnreadableError):
             with anyio.move_on_after(_NAMING_S), suppress(ClientError, RequestError):
                 paths = [path for path in await self._mirror.unreadable() if {path, parent_of(path)} & error.folders]
-        return f"you may not read {_first_of(paths)}" if paths else str(error)
-
-
-def _first_of(paths: list[str]) -> str:
-    return paths[0] + (f" and {len(paths) - 1} more" if paths[1:] else "")
+        return f"you may not read {first_few(paths, 1)}" if paths else str(error)

@@ -17,6 +17,7 @@ from typing import Final, NamedTuple
 
 from zkstore.apache import conversion
 from zkstore.common import file_status
+from zkstore.common.abridging import first_few
 from zkstore.common.progress import Progress
 from zkstore.errors import DirectoryUnusableError, StorageError
 from zkstore.offline.apache import layout, past_trees, snapshot_reader
@@ -275,9 +276,8 @@ def _write_directory(
     zxid = recovery.past.zxid
     orphans, old_members = conversion.clean_up(tree, zxid)
     if orphans:
-        names = ", ".join(path.decode(errors="replace") for path in orphans[:3])
-        more = f" and {len(orphans) - 3} more" if len(orphans) > 3 else ""
-        recovery.left_out.append(f"ephemerals of sessions that are gone: {names}{more}")
+        names = first_few(orphans, 3, lambda path: path.decode(errors="replace"))
+        recovery.left_out.append(f"ephemerals of sessions that are gone: {names}")
     if old_members:
         recovery.left_out.append(
             "the members of the old ensemble in /zookeeper/config; the new server's configuration names its own"

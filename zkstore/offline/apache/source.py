@@ -16,6 +16,7 @@ from typing import Any, Final, NamedTuple
 from zkstore.apache import conversion
 from zkstore.apache.txns import header_of
 from zkstore.common import file_status
+from zkstore.common.abridging import first_few
 from zkstore.common.progress import Progress
 from zkstore.errors import DamageError, ProtocolError, StorageError
 from zkstore.model.paths import text_of
@@ -488,8 +489,7 @@ class ApacheSource(Source):
         self.report.warn(*doubts)
         self._report_doubts(past)
         if self.info.has_whole_tree and (orphans := past.tree.orphans()):
-            more = f" and {len(orphans) - 1:,} more" if len(orphans) > 1 else ""
-            self.report.warn(f"ephemeral without a session at {past.zxid:#x}: {text_of(orphans[0])}{more}")
+            self.report.warn(f"ephemeral without a session at {past.zxid:#x}: {first_few(orphans, 1, text_of)}")
         return bool(doubts)
 
     def _report_doubts(self, past: PastTree) -> None:

@@ -15,6 +15,7 @@ from typing import BinaryIO, Final, NamedTuple
 from zkstore.apache import txns
 from zkstore.apache.replay_failures import ROOT_LIMITS, WatchedTree
 from zkstore.common import file_status
+from zkstore.common.abridging import first_few
 from zkstore.errors import FormatTooNewError
 from zkstore.model.integers import hex_text
 from zkstore.model.paths import text_of
@@ -393,8 +394,8 @@ class _Loader:
                 cause = f"{lack}. A txn needs the ACL of {text_of(failure.path or b'/')}"
                 self.problems.append(Problem(snapshot, failure.message, cause, _REPAIR, releases=releases))
             elif paths := cache.wrong_paths(tree):
-                more = f" and {len(paths) - 1:,} more" if len(paths) > 1 else ""
-                cause = f"{lack}. It starts with a wrong ACL, or none, for {text_of(paths[0] or b'/')}{more}"
+                named = first_few(paths, 1, lambda path: text_of(path or b"/"))
+                cause = f"{lack}. It starts with a wrong ACL, or none, for {named}"
                 self.problems.append(Problem(snapshot, "", cause, _REPAIR, Kind.DAMAGED, releases))
 
     def _note_jump(self, file: Path, zxid: int, kind: int) -> None:

@@ -16,6 +16,7 @@ from typing import Final, NamedTuple
 
 from zkstore import limits
 from zkstore.common import file_status
+from zkstore.common.abridging import first_few
 from zkstore.common.checksum import crc32
 from zkstore.common.progress import CountReport, Stage
 from zkstore.errors import DirectoryUnusableError, StorageError
@@ -76,7 +77,7 @@ def require_empty(root: Path) -> None:
             f"cannot be used: {error.strerror or error}", where=root, advice="Name a new directory"
         ) from error
     if names:
-        shown = ", ".join(names[:3]) + (f" and {len(names) - 3} more" if len(names) > 3 else "")
+        shown = first_few(names, 3)
         holder = holder_of(root)
         server = f"the server that runs on this one ({holder})" if holder else "any server that uses this one"
         raise DirectoryUnusableError(

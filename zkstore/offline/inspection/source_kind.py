@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from zkstore.common import file_status
+from zkstore.common.abridging import first_few
 from zkstore.errors import DirectoryUnusableError, StorageError
 from zkstore.offline.inspection import backup_format
 from zkstore.storage import apache_magic
@@ -126,7 +127,7 @@ def _directory(path: Path, log_directory: Path | None) -> _Found:
         last = max(backups, key=lambda file: file.stat().st_mtime_ns)
         advice = f"Name one of them; `ls -lt` lists them, and the last one written is {last}"
         return _unusable(path, "this is not a data directory, but it holds backups", advice)
-    shown = ", ".join(sorted(names)[:3]) + (f" and {len(names) - 3} more" if len(names) > 3 else "")
+    shown = first_few(sorted(names), 3)
     return _unusable(path, f"this is not a data directory; it holds {shown}", _PATH_ADVICE)
 
 

@@ -29,6 +29,7 @@ from zkstore.apache.converted_snapshot import ConvertedSnapshot
 from zkstore.apache.digest_check import Difference, DigestCheck
 from zkstore.apache.lag import LagMeter, next_pause_ms
 from zkstore.apache.same_ensemble import check_same_ensemble, has_user_znodes
+from zkstore.common.abridging import first_few
 from zkstore.consensus.dialling.gossip import Backoff
 from zkstore.consensus.effects import CloseLink, Dial, Follow, Gossip, Lead, LogLine, Look, Send, SendSnapshot
 from zkstore.errors import DamageError, PeerMessageError, ProtocolError, StorageError
@@ -574,7 +575,4 @@ def _error_text(error: BaseException) -> str:
 def _describe_paths(txn: Txn) -> str:
     """Describe the paths that a txn changes, for a log message."""
     paths = [path.decode(errors="replace") for path in paths_of(txn)]
-    text = ", ".join(paths[:3])
-    if len(paths) > 3:
-        text += f" and {len(paths) - 3} more"
-    return text or "no path"
+    return first_few(paths, 3) or "no path"
