@@ -5,11 +5,11 @@ from pathlib import Path
 
 import pytest
 
+from tests.offline.tree_content import TreeContent
 from tests.storage.histories import History
 from tools.crash.powercut import startup
 from tools.crash.powercut.operations import power_cuts
 from tools.crash.powercut.oracle import content_of
-from tools.harness.servers.apache_data import TreeContent
 from zkstore.common import system
 from zkstore.errors import DamageError
 from zkstore.model.tree import Tree

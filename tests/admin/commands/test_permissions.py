@@ -8,9 +8,9 @@ import pytest
 
 from tests.admin.route_calls import HttpResult, ask_in_trio
 from tests.offline.backup.trees import loaded
+from tests.offline.tree_content import TreeContent
 from tests.web.in_process import LiveWebUi, live_web_ui
 from tests.web.users import ALICE, ALICE_AND_OPS
-from tools.harness.servers.apache_data import TreeContent
 from zkstore.admin.commands.routes import routes
 from zkstore.client import Client
 from zkstore.errors import NoAuthError

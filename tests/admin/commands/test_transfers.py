@@ -15,8 +15,8 @@ from trio.testing import MockClock
 from tests.admin.recorded_server import RecordedServer
 from tests.admin.route_calls import ask
 from tests.offline.backup.trees import loaded
+from tests.offline.tree_content import TreeContent
 from tests.waiting import DEADLINE_S
-from tools.harness.servers.apache_data import TreeContent
 from zkstore.admin.commands.transfers import RateLimit, RestoreCommand
 from zkstore.model import record
 from zkstore.model.acl import digest_id

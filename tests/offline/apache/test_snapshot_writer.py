@@ -5,10 +5,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.offline.backup.trees import loaded
+from tests.offline.tree_content import TreeContent
 from tests.trials import trials
 from tools.harness.fake_apache import formats
 from tools.harness.fake_apache.server import Server, comparable_znodes, copy_tree
-from tools.harness.servers.apache_data import TreeContent
 from zkstore.apache import conversion
 from zkstore.apache.tree import ApacheTree
 from zkstore.errors import DamageError, DirectoryUnusableError

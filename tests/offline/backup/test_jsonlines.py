@@ -8,8 +8,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.offline.backup.trees import loaded
+from tests.offline.tree_content import TreeContent
 from tests.trials import trials
-from tools.harness.servers.apache_data import TreeContent
 from zkstore.errors import DamageError, FormatTooNewError, StorageError
 from zkstore.model import record as records_
 from zkstore.model.acl import OPEN_ACL, Acl

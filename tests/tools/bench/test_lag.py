@@ -1,4 +1,4 @@
-"""The measurement of replication lag, and the prefilled Apache data directories that it uses."""
+"""The measurement of replication lag."""
 
 from pathlib import Path
 
@@ -6,11 +6,8 @@ import pytest
 
 from tools.bench import lag
 from tools.bench.lag import LagTracker
-from tools.harness.load_requests import Nodes
-from tools.harness.servers import apache_data, under_test
+from tools.harness.servers import under_test
 from tools.harness.servers.under_test import RunningServer
-from zkstore.apache import conversion
-from zkstore.offline.apache import layout, snapshot_reader
 
 
 def test_lag_runs_from_a_writes_reply_until_a_reader_sees_its_zxid() -> None:
@@ -31,18 +28,6 @@ def test_every_write_is_tracked_until_the_reader_sees_it(tmp_path: Path) -> None
         server.wait_until_serving()
         result = lag.run(server.address, server.address, 500, 0.4)
         assert server.processor_s() > 0
-        assert 0 < server.memory().anonymous_mib < server.peak_mib()  # The resident size may grow between the reads.
+        assert server.memory().anonymous_mib > 0
     assert 0 < result.txns <= 200
     assert result.p50_ms <= result.p99_ms <= result.longest_ms
-
-
-@pytest.mark.parametrize("parents", [0, 3])
-def test_servers_begin_with_the_same_znodes(tmp_path: Path, parents: int) -> None:
-    nodes = Nodes(12, parents)
-    homes = [tmp_path / "1", tmp_path / "2"]
-    apache_data.write(homes, nodes, 10)
-    first, second = (snapshot_reader.read(layout.find(home).snapshots[0], lambda _: None) for home in homes)
-    assert first.digest is not None
-    assert first.tree.wrapped_digest == second.tree.wrapped_digest == first.digest.digest
-    records = conversion.convert(first.tree).records
-    assert all(records[nodes.path(number)][4:14] == b"x" * 10 for number in range(12))

@@ -7,5 +7,4 @@ ensemble             `ProcessEnsemble` starts an ensemble; for fault tests, `Rea
 under_test           one zkstore or Apache server, configured alike so that they can be compared
 ensemble_under_test  several of those as an ensemble
 apache_ensemble      a small Apache ensemble that starts quickly
-apache_data          writes Apache data directories that already hold many znodes
 """

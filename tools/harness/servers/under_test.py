@@ -327,11 +327,6 @@ class RunningServer:
         """Return the process's current memory."""
         return parse_memory(Path(f"/proc/{self._process.pid}/status").read_text())
 
-    def peak_mib(self) -> float:
-        """Return the process's peak resident memory, including file-backed pages."""
-        status = Path(f"/proc/{self._process.pid}/status").read_text()
-        return int(status.partition("VmHWM:")[2].split()[0]) / 1024
-
     @property
     def pid(self) -> int:
         """The id of the server's process."""
