@@ -1,6 +1,5 @@
 """One run: an Apache ensemble under load and faults, its observer, and their comparison between rounds."""
 
-import re
 import signal
 import time
 from collections import Counter
@@ -23,7 +22,7 @@ from tools.harness.real_runs.tree_comparison import SeenZnode
 from tools.harness.servers import apache_ensemble
 from tools.harness.servers.ensemble_under_test import SERVERS, EnsembleUnderTest
 from tools.harness.servers.process import POLL_INTERVAL_S, ServerProcess, records
-from tools.harness.servers.under_test import ServerUnderTestError, four_letter_word
+from tools.harness.servers.under_test import ServerUnderTestError, mntr
 from zkstore.testing.ports import free_ports
 from zkstore.testing.process import START_S_MAX
 
@@ -117,10 +116,9 @@ class ObservingServer(ServerProcess):
     def stats(self) -> dict[str, str]:
         """Return its reply to `mntr`, or an empty dict if it does not reply."""
         try:
-            reply = four_letter_word(self.address, b"mntr").decode()
+            return mntr(self.address)
         except OSError:
             return {}
-        return dict(re.findall(r"^(\S+)\t(.*)$", reply, re.MULTILINE))
 
     def logged_errors(self) -> list[str]:
         """Return the errors and tracebacks in its log."""

@@ -1,6 +1,5 @@
 """Runs the simulator's recording clients against real servers, and checks the history. Subclasses add the faults."""
 
-import re
 import time
 from collections.abc import Callable
 from typing import Final
@@ -12,7 +11,7 @@ from tools.harness.real_runs.log_check import Clocks, CollectedLogs, DeferredHis
 from tools.harness.real_runs.sockets import Sockets
 from tools.harness.servers.ensemble import EnsembleServer, RealEnsemble
 from tools.harness.servers.ensemble_under_test import srvr_line
-from tools.harness.servers.under_test import four_letter_word
+from tools.harness.servers.under_test import mntr
 
 _STEP_US: Final = 50_000
 _FINAL_READ_US: Final = 2_000_000
@@ -106,7 +105,7 @@ class RecordedRun:
 def _session_count(address: tuple[str, int]) -> int | None:
     """Return the number of global sessions, or None if the server is not serving."""
     try:
-        found = re.search(rb"^zk_global_sessions\t(\d+)", four_letter_word(address, b"mntr"), re.MULTILINE)
+        found = mntr(address).get("zk_global_sessions")
     except OSError:
         return None
-    return int(found[1]) if found else None
+    return int(found) if found else None

@@ -19,6 +19,7 @@ from tools.harness.servers.under_test import (
     ServerUnderTest,
     ServerUnderTestError,
     four_letter_word,
+    mntr,
 )
 
 SERVERS = 3
@@ -164,10 +165,10 @@ class EnsembleUnderTest(ProcessEnsemble[EnsembleMember]):
         """Wait until exactly so many servers are connected to the leader."""
         give_up_s = time.monotonic() + SERVING_S_MAX
         while time.monotonic() < give_up_s:
-            leader = self.leader()
-            mntr = b"" if leader is None else four_letter_word(self.addresses[leader], b"mntr")
-            if re.search(rb"zk_(learners|followers)\t%d\n" % count, mntr):
-                return
+            if (leader := self.leader()) is not None:
+                values = mntr(self.addresses[leader])
+                if str(count) in (values.get("zk_learners"), values.get("zk_followers")):
+                    return
             time.sleep(MNTR_INTERVAL_S)
         raise ServerUnderTestError(f"no leader of {self.program.name} has {count} learners after {SERVING_S_MAX:.0f} s")
 

@@ -117,12 +117,12 @@ def ask_for_build(program: ServerUnderTest, home: Path) -> str:
     """Start a zkstore, and return which build it says that it runs, worded to follow "it runs"."""
     with RunningServer(program, home, settings={"admin.enableServer": "false"}) as server:
         server.wait_until_serving()
-        mntr = four_letter_word(server.address, b"mntr").decode()
+        values = mntr(server.address)
     for build in native.Build:
-        if f"zk_{build}_zkstore_extension_build\t1" in mntr:
+        if values.get(f"zk_{build}_zkstore_extension_build") == "1":
             return native.describe(native.ExtensionState.USED, None, build)
     for state in native.ExtensionState:
-        if f"zk_{state}_zkstore_extension" in mntr:
+        if f"zk_{state}_zkstore_extension" in values:
             is_used = state is native.ExtensionState.USED
             return COMPILED if is_used else f"in Python alone (its C extension is {state.replace('_', ' ')})"
     return "a build that reports no C extension"
@@ -223,6 +223,12 @@ def four_letter_word(address: tuple[str, int], word: bytes, timeout_s: float = R
     with socket.create_connection(address, timeout=timeout_s) as sock:
         sock.sendall(word)
         return b"".join(iter(lambda: sock.recv(4096), b""))
+
+
+def mntr(address: tuple[str, int]) -> dict[str, str]:
+    """Return the values of `mntr` by name. A server that is not serving may have none. Raise OSError on failure."""
+    lines = four_letter_word(address, b"mntr").decode().splitlines()
+    return dict(line.split("\t", 1) for line in lines if "\t" in line)
 
 
 def is_serving(address: tuple[str, int]) -> bool:
