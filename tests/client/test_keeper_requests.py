@@ -18,11 +18,11 @@ from zkstore.client import (
     EventType,
     NoAuthError,
     NoNodeError,
-    Stat,
     connect_blocking,
     digest_acl,
 )
 from zkstore.errors import UnimplementedError
+from zkstore.model.stat import ZERO_STAT
 from zkstore.protocol import keeper
 from zkstore.protocol.opcodes import Opcode
 from zkstore.protocol.responses import Children2Response, DataResponse
@@ -30,7 +30,6 @@ from zkstore.testing.servers import Server
 
 ALICE = digest_acl("alice", "secret")
 ALL_FLAGS = keeper.encode_features(list(keeper.Feature))
-UNSTORED = Stat(0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0)
 
 with_and_without = pytest.mark.parametrize("real", [False, True], ids=["with the flags", "without"], indirect=True)
 
@@ -189,19 +188,19 @@ async def test_a_server_like_apaches_gets_plain_requests(
 ) -> None:
     async def serve() -> None:
         connection = await server.welcome()
-        await connection.answer(DataResponse(ALL_FLAGS, UNSTORED._replace(czxid=is_stored)).encode())
+        await connection.answer(DataResponse(ALL_FLAGS, ZERO_STAT._replace(czxid=is_stored)).encode())
         if not is_stored:
             assert (await connection.answer(code=UnimplementedError.code))[0] == Opcode.LIST_WITH_STAT_AND_DATA
             await connection.stream.aclose()
             connection = await server.welcome()
-        assert (await connection.answer(Children2Response((b"gone", b"a"), UNSTORED).encode()))[
+        assert (await connection.answer(Children2Response((b"gone", b"a"), ZERO_STAT).encode()))[
             0
         ] == Opcode.GET_CHILDREN2
-        await connection.answer(DataResponse(b"x", UNSTORED).encode())
+        await connection.answer(DataResponse(b"x", ZERO_STAT).encode())
         await connection.answer(code=NoNodeError.code)
         await connection.until_closed()
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(serve)
         async with connect() as client:
-            assert await client.children_with_data("/") == {"a": (b"x", UNSTORED)}
+            assert await client.children_with_data("/") == {"a": (b"x", ZERO_STAT)}

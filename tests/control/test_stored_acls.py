@@ -11,7 +11,7 @@ from zkstore.control.access.rules import Step
 from zkstore.control.access.stored import StoredAcls
 from zkstore.errors import ClientError
 from zkstore.model.acl import OPEN_ACL
-from zkstore.model.stat import Stat
+from zkstore.model.stat import ZERO_STAT
 
 pytestmark = pytest.mark.trio
 
@@ -21,7 +21,7 @@ CHAIN = ["/a" * depth for depth in range(1, 11)]
 async def read_chain(monkeypatch, delays_s):
     async def get_acl(_, path):
         await trio.sleep(delays_s[path])
-        return OPEN_ACL, Stat._make([0] * len(Stat._fields))
+        return OPEN_ACL, ZERO_STAT
 
     monkeypatch.setattr(Operations, "get_acl", get_acl)
     stored = StoredAcls(connect("127.0.0.1:2181"), timeout_s=30)  # The client is never opened.

@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 
 from zkstore.model import record as records
 from zkstore.model.acl import OPEN_ACL, Acl
-from zkstore.model.stat import Stat
+from zkstore.model.stat import ZERO_STAT, Stat
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.responses import DataResponse
 
@@ -45,7 +45,7 @@ def test_the_image_is_the_body_of_a_get_data_reply(data: bytes | None, stat: Sta
 
 
 def test_an_ordinary_znode_has_no_extras() -> None:
-    persistent = Stat(*[0] * 11)
+    persistent = ZERO_STAT
     assert len(records.make(b"data", persistent)) == 4 + 4 + 68
     assert len(records.make(None, persistent._replace(ephemeral_owner=7), OPEN_ACL, 7)) == 4 + 68
     assert records.extras_of(records.make(b"", persistent, OPEN_ACL, records.CONTAINER_OWNER)) is not None
@@ -80,7 +80,7 @@ def test_the_digest_depends_on_path_and_record(data: bytes | None, stat: Stat, a
 def test_long_acls_do_not_stay_in_memory_when_their_znodes_are_gone() -> None:
     for count, is_shared in ((1, True), (100, False)):
         acl = tuple(Acl(perms, "digest", "user:aGFzaA==") for perms in range(count))
-        record = records.make(b"", Stat(*[0] * 11), acl)
+        record = records.make(b"", ZERO_STAT, acl)
         assert records.extras_of(record) == (0, acl, False)
         assert (records.extras_of(record) is records.extras_of(record)) == is_shared
 

@@ -10,7 +10,7 @@ from zkstore.model import apply
 from zkstore.model.acl import Acl
 from zkstore.model.paths import parent_of
 from zkstore.model.record import CONTAINER_OWNER, digest_of, make
-from zkstore.model.stat import Stat
+from zkstore.model.stat import ZERO_STAT, Stat
 from zkstore.model.tree import SessionRecord, Tree, session_digest
 
 
@@ -150,7 +150,7 @@ def test_a_loaded_tree_may_come_in_slices_of_any_size(tree: Tree, rows: int) -> 
 
 def test_slices_of_siblings_and_of_others_make_the_same_families() -> None:
     paths = [b"/", b"/a", b"/a!", b"/a/b", b"/a/b/1", b"/a/b/2", b"/a/b/2/x", b"/a/b/3", b"/a/c", b"/b", b"/b/a"]
-    record = make(b"", Stat(*(0,) * 11))
+    record = make(b"", ZERO_STAT)
     digest = sum(digest_of(path, record) for path in paths)
     families = {}
     for path in paths[1:]:

@@ -16,7 +16,7 @@ from zkstore.errors import InvalidAclError, NoAuthError
 from zkstore.model import record as records
 from zkstore.model.acl import ADMIN, ALL, READ, Acl, Identity, digest_id
 from zkstore.model.roles import ROLES_ACL
-from zkstore.model.stat import Stat
+from zkstore.model.stat import ZERO_STAT
 from zkstore.model.tree import Tree
 from zkstore.testing.ports import free_ports
 
@@ -30,7 +30,7 @@ def test_the_sample_of_role_1_has_its_members() -> None:
     sample = json.loads((old_releases.SAMPLES.parent / "roles" / "role-1.json").read_text())
     tree = Tree.new()
     for path, entries in sample.items():
-        record = records.make(b"", Stat(*[0] * len(Stat._fields)), tuple(map(Acl._make, entries)))
+        record = records.make(b"", ZERO_STAT, tuple(map(Acl._make, entries)))
         tree.add(path.encode(), path.encode().rpartition(b"/")[0] or b"/", record)
     logins = [("x509", "CN=lead"), ("sasl", "dev"), ("digest", digest_id(b"web:secret")), ("sasl", "web")]
     found = [[role.id for role in tree.roles.of([Identity(*login)])] for login in logins]

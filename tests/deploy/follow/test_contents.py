@@ -8,14 +8,13 @@ import pytest
 from zkstore.client import ClientError, Znode
 from zkstore.deploy.follow.contents import Contents, Offered, UnreadableError, contents_of
 from zkstore.deploy.formats import listing
-from zkstore.model.stat import Stat
+from zkstore.model.stat import ZERO_STAT
 from zkstore.model.text_paths import parent_of
 
 
 def subtree(values: dict[str, bytes | None]) -> dict[str, Znode]:
     children = Counter(parent_of(path) for path in values if path != "/")
-    empty = Stat(*[0] * len(Stat._fields))
-    return {path: Znode(data, empty._replace(num_children=children[path])) for path, data in values.items()}
+    return {path: Znode(data, ZERO_STAT._replace(num_children=children[path])) for path, data in values.items()}
 
 
 @pytest.mark.parametrize("top", ["", "/top"])

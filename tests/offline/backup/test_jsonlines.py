@@ -14,7 +14,7 @@ from zkstore.errors import DamageError, FormatTooNewError, StorageError
 from zkstore.model import record as records_
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.record import stat_of
-from zkstore.model.stat import Stat, children_created
+from zkstore.model.stat import ZERO_STAT, Stat, children_created
 from zkstore.model.tree import SessionRecord, Tree
 from zkstore.offline.backup import jsonlines, jsonlines_reader
 from zkstore.storage.log_metadata import Epochs
@@ -69,7 +69,7 @@ def test_what_is_written_is_read_back_exactly(tmp_path_factory: pytest.TempPathF
 
 def test_numbers_of_64_bits_are_text_and_data_that_is_no_text_is_base64(tmp_path: Path) -> None:
     record = records_.make(b"\xff", Stat(1 << 60, 2, 3, 4, 5, 6, 7, 0, 1, 0, 8))
-    tree = tree_of((b"/x", record), (b"/y", records_.make(None, Stat(*[0] * 11))))
+    tree = tree_of((b"/x", record), (b"/y", records_.make(None, ZERO_STAT)))
     lines = {
         line["path"]: line
         for line in map(json.loads, written(tmp_path, tree).read_bytes().splitlines())
@@ -117,7 +117,7 @@ def test_a_line_written_by_hand_needs_its_path_only(tmp_path: Path) -> None:
 
 
 def test_an_edited_line_is_detected_and_the_error_says_how_to_confirm_it(tmp_path: Path) -> None:
-    file = written(tmp_path, tree_of((b"/x", records_.make(b"before", Stat(*[0] * 11)))))
+    file = written(tmp_path, tree_of((b"/x", records_.make(b"before", ZERO_STAT))))
     file.write_text(file.read_text().replace("before", "after"))
     with pytest.raises(DamageError, match=r"digest.*take the digest out of the first line"):
         jsonlines_reader.read(file, lambda _: None)
@@ -220,7 +220,7 @@ def test_a_file_in_another_wide_encoding_is_refused_with_the_cause(tmp_path: Pat
 
 
 def test_a_file_whose_name_ends_in_gz_is_compressed(tmp_path: Path) -> None:
-    tree = TreeContent(tree_of((b"/a", records_.make(b"x" * 10_000, Stat(*[0] * 11), OPEN_ACL, ORDINARY))))
+    tree = TreeContent(tree_of((b"/a", records_.make(b"x" * 10_000, ZERO_STAT, OPEN_ACL, ORDINARY))))
     for name in ("tree.jsonl", "tree.jsonl.gz"):
         assert jsonlines.write(tree, Epochs(3, 2), tmp_path / name, lambda _: None) == len(tree.tree.records)
     assert gzip.decompress((tmp_path / "tree.jsonl.gz").read_bytes()) == (tmp_path / "tree.jsonl").read_bytes()

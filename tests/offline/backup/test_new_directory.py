@@ -14,7 +14,7 @@ from zkstore.errors import DamageError, DirectoryUnusableError, StorageError
 from zkstore.model import record as records_
 from zkstore.model.acl import Acl
 from zkstore.model.paths import CONFIG
-from zkstore.model.stat import Stat
+from zkstore.model.stat import ZERO_STAT
 from zkstore.model.tree import SessionRecord, Tree
 from zkstore.offline.backup import new_directory
 from zkstore.offline.backup.new_directory import create_data_directory
@@ -28,7 +28,7 @@ SESSIONS = {5: SessionRecord(10_000, b"p" * 16)}
 def some_tree(zxid: int = 0x300000007) -> Tree:
     records = dict(Tree.new().records)
     for number in range(50):
-        records[b"/%03d" % number + b"x" * (600 if number == 7 else 0)] = records_.make(b"data", Stat(*[0] * 11))
+        records[b"/%03d" % number + b"x" * (600 if number == 7 else 0)] = records_.make(b"data", ZERO_STAT)
     records[b"/"] = records_.make(b"", records_.stat_of(records[b"/"])._replace(num_children=51))
     return loaded(records, SESSIONS, zxid)
 
