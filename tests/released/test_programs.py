@@ -27,29 +27,7 @@ class Change(NamedTuple):
     lines: dict[str, list[str]]
 
 
-INTENDED: dict[str, list[Change]] = {
-    "034d9c09": [
-        Change(
-            "a missing key would reset a field",
-            {
-                # Its operator adds a key, and drops `pageSize` in the same write.
-                "pydantic_settings": [
-                    f"{edit}, {change}: refused"
-                    for edit in ("comment", "inner comment")
-                    for change in ("enlarge", "add_hook", "move_hooks")
-                ]
-            },
-        ),
-        Change(
-            "the setting uses its default",
-            {
-                "sharing": [
-                    "the stored value of /shop/workers is invalid: validate refuses 0; the setting uses its default"
-                ]
-            },
-        ),
-    ]
-}
+INTENDED: dict[str, list[Change]] = {}
 """The differences from each release. Only those from the last release count, so none is excused for ever."""
 
 
