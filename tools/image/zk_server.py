@@ -154,7 +154,8 @@ def _is_data_directory(place: Path) -> bool:
 def _use_imported_data(config: Config, environ: MutableMapping[str, str]) -> None:
     """Point the server's data and log directories at the imported data, if there is any."""
     taken_over = config.data_dir / _TAKEN_OVER
-    # After a reset of the import, releases up to 0.8.0 went on in the directory above it.
+    # After a reset of the import, releases up to 0.8.0 went on in the directory above it. Such a volume must still
+    # open with the data that it has served since.
     is_abandoned = (config.data_dir / "format").exists() and not (taken_over / "format").exists()
     if _is_data_directory(taken_over) and not is_abandoned:
         environ["ZKSTORE_DATA_DIR"] = environ["ZKSTORE_DATA_LOG_DIR"] = str(taken_over)

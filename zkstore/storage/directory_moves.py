@@ -54,6 +54,7 @@ def _undo_log_move(log: Path, target: Path) -> None:
     """Undo an interrupted move of a log to the data volume.
 
     Releases up to 0.5.0 began such a move even if the log could not fit there, so completing it might never succeed.
+    A data directory that such a release has left in that state must still open.
     """
     for file in sorted(target.glob("*")):
         if file_status.is_file(file) and not file_status.exists(log / file.name):

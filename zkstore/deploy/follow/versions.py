@@ -15,7 +15,7 @@ that does not match its digest was changed by somebody else, and is never delete
 their equal files, so an edit in place changes each version that has the file, but none that is made afterwards.
 
 Until 0.11.0, the digest stood in the place of RANDOM, where every user could read it from the link. Such a version
-has no `.digest`.
+has no `.digest`. A follower's folder may still hold one, so it is read, and renamed if it stays.
 """
 
 import fcntl
