@@ -148,14 +148,16 @@ def is_routine_report(old: Report, new: Report) -> bool:
     return new.problem == old.problem and old.zxid > 0
 
 
+type _Replaced = dict[tuple[int, bytes], Report | None]
+
+
 class RoutineReports:
     """Finds the routine reports in the log. It keeps what it has read, so use it for one query."""
 
     def __init__(self, history: History) -> None:
         self._is_deploy = cache(partial(_read_is_deploy, history))
         self._replaced = cache(partial(_read_replaced, history))
-        self._first_replaced = cache(self._read_first_replaced)
-        self._history = history
+        self._first_replaced = cache(partial(_read_first_replaced, history, self._replaced))
 
     def is_routine_write(self, zxid: int, part: Txn) -> bool:
         """Apply `is_routine_report` to a part of the txn `zxid`."""
@@ -170,14 +172,17 @@ class RoutineReports:
         old = old or self._first_replaced(group, block).get((zxid, part.path))
         return old is not None and is_routine_report(old, new)
 
-    def _read_first_replaced(self, group: bytes, block: int) -> dict[tuple[int, bytes], Report | None]:
-        """Like `_read_replaced`, for the first write of each report, whose former value only a past tree has."""
-        first_zxids = {path: zxid for zxid, path in reversed(self._replaced(group, block))}
-        records: dict[bytes, bytes | None] = {}
-        with suppress(StorageError):  # The log may reach further back than the oldest tree.
-            if first_zxids:
-                records = self._history.traced_view(min(first_zxids.values()) - 1).get_many(sorted(first_zxids))
-        return {(first_zxids[path], path): report_in(path, data_of(each)) for path, each in records.items() if each}
+
+def _read_first_replaced(
+    history: History, read_replaced: Callable[[bytes, int], _Replaced], group: bytes, block: int
+) -> _Replaced:
+    """Like `_read_replaced`, for the first write of each report, whose former value only a past tree has."""
+    first_zxids = {path: zxid for zxid, path in reversed(read_replaced(group, block))}
+    records: dict[bytes, bytes | None] = {}
+    with suppress(StorageError):  # The log may reach further back than the oldest tree.
+        if first_zxids:
+            records = history.traced_view(min(first_zxids.values()) - 1).get_many(sorted(first_zxids))
+    return {(first_zxids[path], path): report_in(path, data_of(each)) for path, each in records.items() if each}
 
 
 def _read_is_deploy(history: History, zxid: int) -> bool:
@@ -186,7 +191,7 @@ def _read_is_deploy(history: History, zxid: int) -> bool:
     return any(is_offer(txn) or any(map(pushed_header, parts_of(txn))) for _, txn in found)
 
 
-def _read_replaced(history: History, group: bytes, block: int) -> dict[tuple[int, bytes], Report | None]:
+def _read_replaced(history: History, group: bytes, block: int) -> _Replaced:
     """Map each write of a report in one block of zxids to the report that it replaced."""
     after_zxid = max(history.info.start.zxid, (block - 1) * _NEARBY_TXNS)
     last: dict[bytes, Report | None] = {}

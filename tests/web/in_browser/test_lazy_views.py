@@ -13,10 +13,10 @@ def test_a_view_whose_script_is_late_does_not_replace_the_next_one(browser: Brow
     page.route(SCRIPT, lambda route: held.append(route))
     page.get_by_role("link", name="Sessions", exact=True).click()
     expect(page.locator("main")).to_have_text("Loading …")
-    page.get_by_role("link", name="Locks", exact=True).click()
+    page.get_by_role("link", name="Changes", exact=True).click()
     with page.expect_request_finished(lambda request: "module=" in request.url):
         held[0].continue_()
-    expect(page.get_by_role("heading", name="Locks, leaders and services")).to_be_visible()
+    expect(page.get_by_role("heading", name="Changes", exact=True)).to_be_visible()
     page.get_by_role("link", name="Sessions", exact=True).click()
     expect(page.get_by_role("heading", name="Sessions")).to_be_visible()
     assert len(held) == 1
