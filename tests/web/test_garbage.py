@@ -5,12 +5,17 @@ from pathlib import Path
 
 import pytest
 
+from tests.waiting import until
 from tests.web.in_process import live_web_ui
 from zkstore.deploy.formats.pushed_versions import Listings
 from zkstore.history.deploys import RoutineReports
 from zkstore.web.writing.imported_acls import AclChoice
 
 LISTING = b'zkstore pushed\n{"czxid":0,"version":0,"group":"/hosts"}\n'
+
+
+def left() -> list[type]:
+    return [type(each) for each in gc.get_objects() if type(each) in (Listings, RoutineReports, AclChoice)]
 
 
 @pytest.mark.trio
@@ -26,7 +31,7 @@ async def test_what_a_request_has_read_is_freed_without_a_garbage_collection(tmp
                 await browser.ask("txns", path="/"),
                 await browser.upload("preview/import", b'{"path": "/new", "data": ""}\n', path="/new"),
             ]
-            left = [each for each in gc.get_objects() if type(each) in (Listings, RoutineReports, AclChoice)]
+            await until(lambda: not left(), left)  # A worker thread keeps its result until it runs again.
         finally:
             gc.enable()
-    assert ([each for each in answers if "error" in each], left) == ([], [])
+    assert [each for each in answers if "error" in each] == []
