@@ -69,11 +69,12 @@ def test_both_ways_that_a_refused_restore_names_work(run: Run, server: Server, t
     run("restore a.zkb {path}", shop, 0)
 
 
-def test_a_deleted_znode_counts_and_zookeepers_own_does_not(server: Server) -> None:
-    with connect_blocking(server.address) as client:
-        client.create("/no-such-directory")
-        client.delete("/no-such-directory")
+def test_zookeepers_own_znode_does_not_count(server: Server) -> None:
     with open_source(server.data_dir) as source:
-        assert znode_slips.is_znode_of(source, None, Path("/no-such-directory"))
-        assert not znode_slips.is_znode_of(source, None, Path("/no-such"))
         assert not znode_slips.is_znode_of(source, None, Path("/zookeeper"))
+
+
+def test_the_guard_reads_no_old_txns_which_may_be_damaged(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    with open_source(server.data_dir.parent / "a.zkb") as source:
+        monkeypatch.delattr(type(source), "txns")
+        assert not znode_slips.is_znode_of(source, None, Path("/no-such-directory"))

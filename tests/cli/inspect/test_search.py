@@ -81,3 +81,9 @@ def test_a_search_of_the_history_keeps_to_its_subtree_its_zxid_and_its_page(run:
 def test_the_history_of_apaches_files_has_each_current_value(run: Run) -> None:
     source = CHECKOUT / "data/samples/apache-3.8.0/plain/data"
     assert set(run(f"{source} grep . /app")[0]) < set(without_zxids(run(f"{source} grep . /app --history")[0]))
+
+
+def test_a_mistyped_subtree_is_an_error_also_with_history(server: Server, capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["inspect", "all.zkb", "grep", "password", "/gone", "--history"]) == 0
+    assert main(["inspect", "all.zkb", "grep", "password", "/gon", "--history"]) != 0
+    assert "the history has no znode /gon" in capsys.readouterr().err

@@ -35,11 +35,18 @@ _PREFIXES_OF_PATHS: Final = ("node", "config", "conf", "setting")
 """These words are such prefixes only before a znode's path, as in `config get /shop`. Otherwise they mean servers."""
 
 _SERVER_OPTIONS: Final = ("server", "servers", "endpoints", "endpoint", "http-addr", "host", "zookeeper")
+_ADDRESS_OPTIONS: Final = ("s", "url", "addr", "address", "connect", "hosts", "bootstrap-server")
+"""These name servers only if their value looks like HOST:PORT. `-s` is also a flag of zkCli.sh."""
 _LOGIN_OPTIONS: Final = ("profile", "auth-file", "ca", "cert", "key", "client-configuration")
 _SECRET_OPTIONS: Final = ("auth", "user", "password", "token")
 _OUTPUT_OPTIONS: Final = ("o", "w", "output", "format", "write-out")
-_VALUE_OPTIONS: Final = ("f", "ttl", "rev", "n", "namespace", "context", "p", "port", "h", "timeout", "data-dir")
+_VALUE_OPTIONS: Final = (
+    *("f", "ttl", "lease", "rev", "n", "name", "namespace", "context"),
+    *("p", "port", "h", "timeout", "data-dir"),
+)
 """The other options whose next word is their value, and no argument."""
+_FLAGS: Final = ("R", "keys", "json")
+"""The options that are known to take no value."""
 
 _WITHOUT_SERVER: Final = (
     *("serve", "init", "digest", "link", "verify", "reset", "import", "manual", "failpoints"),
@@ -57,6 +64,8 @@ _HARD_TO_UNDO: Final = ("reset", "forget", "end", "refuse", "takeover", "deletea
 
 _FIELD: Final = r"\{(?P<name>[\w-]+)(?::(?P<default>[^}]*))?\}"
 _COMMAND: Final = r"(?m:^  |\| )zkstore (?P<command>[a-z][\w-]*+)(?! --help)"
+_WRITE: Final = r"zkstore (put|shell create|shell delete) \{1:"
+_ADDRESS: Final = r"\S+:\d+(/\S*)?"
 _OPTION: Final = re.compile(r"--?(?P<name>[A-Za-z?][\w-]*)(?:=(?P<value>.*))?", re.DOTALL)
 
 
@@ -68,7 +77,8 @@ class _Guess:
         words: the command and its arguments.
         options: the value of each option, or "", by its name in the tables.
         command: what follows `--`.
-        server, login: the options that say where to connect, and as whom, in zkstore's form.
+        server, port, login: the options that say where to connect, and as whom, in zkstore's form.
+        is_ambiguous: an argument may be the value of an unknown option, such as a version or a password.
         typed, rest: the line as it was typed, and the same without those options.
     """
 
@@ -76,7 +86,9 @@ class _Guess:
     options: dict[str, str] = field(default_factory=dict)
     command: list[str] = field(default_factory=list)
     server: str = ""
+    port: str = ""
     login: list[str] = field(default_factory=list)
+    is_ambiguous: bool = False
     typed: list[str] = field(default_factory=list)
     rest: list[str] = field(default_factory=list)
 
@@ -93,7 +105,8 @@ def for_command(typed: Sequence[str], commands: Mapping[str, str], shell_command
         return f"The command comes first, then its options:\n{_respelled(guess, [name])}"
     if hint := _look_up(guess, _two_words):
         return hint
-    if name in shell_commands and name not in HINTS and name not in commands:
+    has_version = "v" in guess.options  # zkCli.sh's `set -v` and `delete -v`
+    if name in shell_commands and name not in commands and (has_version or name not in HINTS):
         return f"It is a command of the shell:\n{_respelled(guess, ['shell', name])}"
     if hint := _look_up(guess, _any_phrase):
         return hint
@@ -144,6 +157,8 @@ def _read(typed: Sequence[str]) -> _Guess:
             guess.options["f"] = word[1:]
         else:
             guess.words.append(word)
+    if guess.port:
+        guess.server = f"{guess.server or '127.0.0.1'}:{guess.port}"
     if _has_prefix(guess.words):
         prefix = guess.words.pop(0)
         guess.typed.remove(prefix)
@@ -160,6 +175,8 @@ def _has_prefix(words: list[str]) -> bool:
 def _read_option(guess: _Guess, option: re.Match[str], left: list[str]) -> None:
     """Add an option to `guess`. Its value is taken from `left`, unless it has one after an equals sign."""
     name = _OPTIONS.get(option["name"], option["name"])
+    if name in _ADDRESS_OPTIONS and re.fullmatch(_ADDRESS, option["value"] or "".join(left[:1])):
+        name = "server"
     takes_value = name in (*_SERVER_OPTIONS, *_LOGIN_OPTIONS, *_SECRET_OPTIONS, *_VALUE_OPTIONS)
     taken = []
     if option["value"] is None and left and (takes_value or (name in _OUTPUT_OPTIONS and left[0] == "json")):
@@ -168,8 +185,8 @@ def _read_option(guess: _Guess, option: re.Match[str], left: list[str]) -> None:
 
     if name in _SERVER_OPTIONS or (name == "h" and value):
         guess.server = re.sub(r"\w+://", "", value)
-    elif name in ("p", "port") and value.isdecimal() and guess.server:
-        guess.server += f":{value}"
+    elif name in ("p", "port") and value.isdecimal():
+        guess.port = value
     elif name in _LOGIN_OPTIONS:
         guess.login += [f"--{name}", value]
     elif name == "tls":
@@ -182,6 +199,8 @@ def _read_option(guess: _Guess, option: re.Match[str], left: list[str]) -> None:
     else:
         guess.options[name] = value
         guess.rest += [option[0], *taken]
+        if not value and name not in _FLAGS and left and not left[0].startswith(("/", "-")):
+            guess.is_ambiguous = True
 
 
 # --- finding its hint ---------------------------------------------------------------------------------
@@ -212,8 +231,8 @@ def _two_words(guess: _Guess) -> Iterator[_Reading]:
             yield thing, later
     for name in guess.options:
         yield f"{first} -{name}", arguments
-    for word in arguments[2:]:  # as in `set KEY VALUE NX`
-        yield f"{first} -{_OPTIONS.get(word.lower(), word.lower())}", arguments
+    for index, word in enumerate(arguments[2:], 2):  # as in `set KEY VALUE NX`
+        yield f"{first} -{_OPTIONS.get(word.lower(), word.lower())}", arguments[:index] + arguments[index + 1 :]
 
 
 def _any_phrase(guess: _Guess) -> Iterator[_Reading]:
@@ -279,9 +298,13 @@ def _filled(hint: str, guess: _Guess, arguments: list[str]) -> str:
         arguments = [guess.options["f"]]
     if len(arguments) == 1 and "{2:" in hint:
         arguments = arguments[0].split("=", 1)
+    if guess.is_ambiguous or _would_write_only_a_part(hint, arguments):
+        arguments = []
     values = {
         **{str(number): word for number, word in enumerate(arguments, 1)},
         "f": guess.options.get("f", ""),
+        "name": guess.options.get("name", ""),
+        "ttl": _seconds(guess.options.get("ttl", "")),
         "path": next((word for word in arguments if word.startswith("/")), ""),
         "server": _source(guess),
     }
@@ -293,6 +316,8 @@ def _filled(hint: str, guess: _Guess, arguments: list[str]) -> str:
         word = values.get(found["name"], "")
         if word and default.startswith("/"):
             word = as_znode_path(word)
+        if default == "NAME":  # etcdctl takes NAME:PASSWORD.
+            word = word.partition(":")[0]
         return shlex.quote(word) if word and word.isprintable() else default
 
     def with_connection(found: re.Match[str]) -> str:
@@ -303,6 +328,17 @@ def _filled(hint: str, guess: _Guess, arguments: list[str]) -> str:
         lambda found: with_connection(found) if found["command"] else value_of(found),
         hint,
     )
+
+
+def _would_write_only_a_part(hint: str, arguments: list[str]) -> bool:
+    """Return whether a hint that writes has no field for an argument, which may be a version or a part of the value."""
+    return bool(re.search(_WRITE, hint)) and f"{{{len(arguments)}:" not in hint and len(arguments) > 1
+
+
+def _seconds(ttl: str) -> str:
+    """Return the number of seconds in `3600` or `3600s`, or "" for any other form."""
+    number = ttl.removesuffix("s")
+    return number if number.isdecimal() else ""
 
 
 def as_znode_path(word: str) -> str:

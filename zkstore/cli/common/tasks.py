@@ -6,6 +6,7 @@ a line that deletes many znodes or changes an ACL is a preview.
 
 `{1:NAME}` is the first argument that the user typed, or else NAME. If that default begins with a slash, the argument
 is made a znode's path. `{path:/}` is the first argument with a leading slash, `{f:FILE}` the value of the option -f,
+`{name:PATTERN}` and `{ttl:60}` those of their options,
 `{--:COMMAND}` what follows `--`, and `{server}` the server's address.
 """
 
@@ -22,7 +23,8 @@ VERBS: Final = {
 OPTIONS: Final = {
     "R": "R r rf recurse recursive prefix all A from-key",
     "f": "f file filename from-file from-env-file",
-    "ttl": "ttl ex px expire lease ephemeral",
+    "ttl": "ttl ex expire",
+    "lease": "lease px ephemeral",
     "rev": "rev revision to-revision",
     "cas": "cas modify-index swap-with-value if-version",
     "keys": "keys keys-only",
@@ -309,6 +311,9 @@ To see who has changed it:
     "find, keys, scan, locate, glob": """\
 To find znodes by their paths:
   zkstore inspect {server} find {1:'*'}""",
+    "find -name": """\
+To find znodes by their names:
+  zkstore inspect {server} find {name:PATTERN} {path:/}""",
     "grep, search, query": """\
 To find znodes by their data; --history searches earlier values too:
   zkstore inspect {server} grep {1:PATTERN}
@@ -345,13 +350,16 @@ To print the values below a znode:
 For ZKSTORE_SERVER and the other variables that commands read, see:
   zkstore manual command-line""",
     # --- writing ---
-    "put, set, write, store, add, insert, update, publish, hset, mset, mk, new": """\
+    "put, set, write, store, update, publish, hset, mset, mk, new": """\
 To set a znode, or create it with its parents:
   zkstore put {1:/PATH} {2:VALUE}""",
     "put -f, set -f, create -f, write -f, put -stdin": """\
 To store a file in a znode; `--file -` reads standard input:
   zkstore put {1:/PATH} --file {f:FILE}""",
-    "put -ttl, set -ttl, setex, ttl, expire, expireat": """\
+    "put -ttl, set -ttl": """\
+A znode gets its TTL when it is created, if the servers allow TTLs. It is deleted that long after its last change:
+  zkstore shell create -t {ttl:60}s {1:/PATH} {2:VALUE}""",
+    "put -lease, set -lease, setex, ttl, expire, expireat": """\
 A znode gets its TTL when it is created, if the servers allow TTLs. This one is deleted a minute after its last change:
   zkstore shell create -t 60s {1:/PATH} VALUE
 To end a client's session, and delete its ephemerals:
@@ -363,7 +371,7 @@ To write only if it still has that version:
   zkstore put {1:/PATH} VALUE --version VERSION
 For counters in programs, see:
   zkstore manual recipes""",
-    "setnx, set -nx, put -nx, put -if-not-exists": """\
+    "add, insert, setnx, set -nx, put -nx, put -if-not-exists": """\
 To create a znode only if it does not exist:
   zkstore shell create {1:/PATH} {2:VALUE}""",
     "mkdir, touch, makepath": """\

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from zkstore.errors import StorageError
-from zkstore.model import paths, txns
+from zkstore.model import paths
 from zkstore.offline.inspection.source import Source
 
 _OWN_ZNODE: Final = "/zookeeper"
@@ -24,16 +24,12 @@ def may_be_znode(target: Path) -> bool:
 
 
 def is_znode_of(source: Source, zxid: int | None, target: Path) -> bool:
-    """Return whether `target` is a znode of the tree at `zxid`, or a deleted one, and nothing on the disk."""
+    """Return whether `target` is a znode of the tree at `zxid`, and nothing on the disk."""
     if not may_be_znode(target):
         return False
-    path = os.fsencode(target)
     with suppress(StorageError):  # The command's own reads report the damage.
-        if source.traced_view(zxid).get(path) is not None:
-            return True
-    if os.path.lexists(target.parents[-2] if len(target.parts) > 2 else target):  # as for /var/lib/new
-        return False  # The usual case is not worth a pass over the log.
-    return any(path in txns.paths_of(txn) for _, txn in source.txns(containing=path))
+        return source.traced_view(zxid).get(os.fsencode(target)) is not None
+    return False
 
 
 def refusal(target: Path, advice: str) -> StorageError:

@@ -1,7 +1,7 @@
 """`inspect find` and `inspect grep`: search for znodes by path or by data."""
 
 from collections.abc import Iterator
-from itertools import islice
+from itertools import chain, islice
 
 from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.screen import data_value, path_text, preview
@@ -68,7 +68,12 @@ def _search_history(context: Context, matches: Matches) -> int:
     if not (options.after or "0").isdecimal():
         raise StorageError(f"--after {options.after!r} is no cursor of a search with --history")
     up_to_zxid = source.resolve_or_newest(options.at)
-    writes = searching.writes(source, path_of(options.znode), up_to_zxid, screen.progress("txns", None))
+    below = path_of(options.znode)
+    writes = searching.writes(source, below, up_to_zxid, screen.progress("txns", None))
+    first = next(writes, None)
+    if first is None:  # Otherwise a mistyped path would look like a subtree without the secret.
+        raise StorageError(f"the history has no znode {path_text(below)}")
+    writes = chain([first], writes)
     if context.command == "find":
         found = _first_of_each_path(write for write in writes if matches(write.path))
     else:

@@ -1,5 +1,6 @@
 """The shell's commands that also run without the word `shell`, such as `zkstore get`."""
 
+import re
 from pathlib import Path
 
 from zkstore.cli.common.parsing import Parser
@@ -38,7 +39,8 @@ def _refuse_slips(parser: Parser, line: CommandLine, own: list[str]) -> None:
     if line.words and (path := parser.znode_path(line.word(0))) != line.word(0):
         parser.error(f"a path does not end with a slash; did you mean {path}?")
     value = line.word(1)
-    if value.startswith("@") and "--" not in own and Path(value[1:]).is_file():  # consul and curl would read the file.
+    # consul and curl would read the file. A plain word such as @daily stays a value, whatever this folder holds.
+    if re.fullmatch(r"@.*[./].*", value) and "--" not in own and Path(value[1:]).is_file():
         parser.error(f"{value} names a file; use {FILE} for its content, or put -- before it to store this word")
 
 
