@@ -12,6 +12,7 @@ from contextlib import ExitStack
 from functools import partial
 from importlib import import_module
 from pathlib import Path
+from types import ModuleType
 lazy import pickle
 
 import trio
@@ -128,20 +129,27 @@ def _explain(error: ConfigError, config_path: Path | None) -> str:
 
 
 def _run_after_new_import(config: Config) -> int:
-    """Import zkstore again, with or without the C extension as `config` says, and run the server.
-
-    The first import obeyed only the environment variable, because the flags and the configuration file had not been
-    read yet. Restarting with exec would change the process's name. It would also mean reading the configuration file
-    a second time, which is impossible if the file is a pipe.
-    """
-    pickled = pickle.dumps(config)
-    os.environ[native.VARIABLE] = str(config.compiled).lower()
-    for name in [name for name in sys.modules if name.partition(".")[0] == "zkstore"]:
-        del sys.modules[name]
-    program = import_module(__name__)
-    program.failpoints.arm_from(os.environ)
-    code: int = program.run(pickle.loads(pickled))
+    """Run the server with or without the C extension, as `config` says, although the first import chose otherwise."""
+    # The server needs a `Config` of the new import's classes. Unpickling makes one, since it finds classes by name.
+    pickled_config = pickle.dumps(config)
+    program = _import_zkstore_again(compiled=config.compiled)
+    program.failpoints.arm_from(os.environ)  # The new import has its own failpoints, of which none is armed.
+    code: int = program.run(pickle.loads(pickled_config))
     return code
+
+
+def _import_zkstore_again(*, compiled: bool) -> ModuleType:
+    """Forget all modules of zkstore, import them with or without the C extension, and return the new copy of this one.
+
+    A module chooses its compiled or its Python code when it is imported. The choice cannot wait for the settings,
+    because the code that reads them imports such modules itself. Restarting with exec would change the process's name.
+    It would also read the configuration file a second time, which is impossible if the file is a pipe.
+    """
+    os.environ[native.VARIABLE] = str(compiled).lower()
+    for name in list(sys.modules):
+        if name.partition(".")[0] == "zkstore":
+            del sys.modules[name]
+    return import_module(__name__)
 
 
 def run(config: Config) -> int:
@@ -196,9 +204,11 @@ def _run_local_ensemble(count: int, config_path: Path | None, flags: dict[str, s
             )
             port = plain.whole_number(1, 65535)(flags.pop("client_port", str(local_ensemble.CLIENT_PORT)))
             servers = local_ensemble.prepare(directory, count, port, claims)
-        except (ConfigError, ValueError) as error:
-            reason = error if isinstance(error, ConfigError) else f"--data-dir and --client-port: give {error}"
-            print(f"zkstore serve: {reason}", file=sys.stderr)
+        except ConfigError as error:
+            print(f"zkstore serve: {error}", file=sys.stderr)
+            return 2
+        except ValueError as error:
+            print(f"zkstore serve: --data-dir and --client-port: give {error}", file=sys.stderr)
             return 2
         return trio.run(local_ensemble.LocalEnsemble(servers, flags, _announce).run)
 
@@ -238,8 +248,10 @@ def _log_errors(errors: BaseExceptionGroup[ZkStoreError | PermissionError]) -> i
             )
         elif isinstance(error, PermissionError):
             logger.critical("%s", error, exc_info=error)
+        elif isinstance(error, ConfigError) and not isinstance(error, MissingAddressError):
+            logger.critical("%s", error)
+            code = 2  # The shipped unit does not restart after 2. A missing address gets 1, since it may only be late.
         else:
             logger.critical("%s", error)
-            # The shipped unit does not restart after 2, but a missing address may only be late.
-            code = 2 if isinstance(error, ConfigError) and not isinstance(error, MissingAddressError) else 1
+            code = 1
     return code
