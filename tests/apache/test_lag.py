@@ -15,7 +15,9 @@ class Link:
     """A leader's queue, which the observer reads at 1 MB/s."""
 
     def __init__(self, refetched_znodes: int | None = None) -> None:
-        self.meter = LagMeter(0, sync_ms=10_000, init_ms=20_000, refetched_znodes=refetched_znodes)
+        self.meter = LagMeter(0, sync_ms=10_000, init_ms=20_000)
+        if refetched_znodes is not None:
+            self.meter.begin_refetch(refetched_znodes)
         self.now_ms = self.queued_bytes = self.read_bytes = 0
         self._reply_offsets: deque[int] = deque()
 

@@ -13,6 +13,7 @@ This module is pure.
 """
 
 from collections import deque
+from enum import Enum, auto
 from typing import Final, NamedTuple
 
 PAUSE_MS_MIN: Final = 30_000
@@ -22,6 +23,14 @@ _REQUEST_INTERVAL_MS: Final = 500
 _ZNODES_PER_MS: Final = 20  # A snapshot's time limit assumes this speed, which even a busy machine exceeds.
 _QUEUE_BYTES_MIN: Final = 1 << 16
 """If less than this arrives ahead of a late reply, there was no queue: the leader or the network stood still."""
+
+
+class _Phase(Enum):
+    """A connection begins in one of the first two phases. Its first lag request takes it to the last one."""
+
+    CATCHING_UP = auto()  # There is no time limit, because a large tree takes long on any server.
+    REFETCHING = auto()  # This server was too slow before, so its snapshot has a time limit that grows with the tree.
+    OBSERVING = auto()  # The replies to lag requests have a time limit.
 
 
 class _Moment(NamedTuple):
@@ -36,38 +45,42 @@ class LagMeter:
         age_ms: how long this server has run since it connected.
     """
 
-    def __init__(self, now_ms: int, *, sync_ms: int, init_ms: int, refetched_znodes: int | None = None) -> None:
-        """Pass `refetched_znodes` if this server was too slow on its last connection, and now fetches the tree again.
-
-        It is the number of znodes in the tree, and determines how long the snapshot may take.
-        """
+    def __init__(self, now_ms: int, *, sync_ms: int, init_ms: int) -> None:
         self.age_ms = 0
         self._now_ms = now_ms
         self._sync_ms = sync_ms
         self._limit_ms = max(sync_ms, init_ms)
-        self._refetched_znodes = refetched_znodes
+        self._phase = _Phase.CATCHING_UP
+        self._was_too_slow = False  # on its last connection
+        self._snapshot_znodes = 0
         self._received_bytes = 0
         self._unanswered = deque([_Moment(age_ms=0, received_bytes=0)])
-        self._has_sent_request = False
         self._next_request_ms = 0
         self._queue_ms = 0  # the lag if the arriving data shows a queue at the leader, or else 0
+
+    def begin_refetch(self, znodes: int) -> None:
+        """Note that this server was too slow on its last connection, and now fetches a tree of `znodes` again."""
+        self._phase = _Phase.REFETCHING
+        self._was_too_slow = True
+        self._snapshot_znodes = znodes
 
     @property
     def lag_ms(self) -> int:
         """How long this server has waited for what the leader may have queued."""
-        return self.age_ms - self._unanswered[0].age_ms if self._unanswered else 0
+        if not self._unanswered:
+            return 0
+        return self.age_ms - self._unanswered[0].age_ms
 
     @property
     def must_hang_up(self) -> bool:
-        """Whether the lag exceeds its limit.
-
-        While this server catches up, there is a limit only if it has proved too slow before.
-        """
-        if self._has_sent_request:
-            return self._queue_ms > self._limit_ms
-        if self._refetched_znodes is None:
-            return False
-        return self._queue_ms > self._limit_ms + self._refetched_znodes // _ZNODES_PER_MS
+        """Whether the lag exceeds the limit of the current phase."""
+        match self._phase:
+            case _Phase.CATCHING_UP:
+                return False
+            case _Phase.REFETCHING:
+                return self._queue_ms > self._limit_ms + self._snapshot_znodes // _ZNODES_PER_MS
+            case _Phase.OBSERVING:
+                return self._queue_ms > self._limit_ms
 
     @property
     def is_far_behind(self) -> bool:
@@ -83,7 +96,9 @@ class LagMeter:
 
         A slow first snapshot is no proof, because a large tree takes long on any server.
         """
-        return self._refetched_znodes is not None or (self._has_sent_request and self.is_far_behind)
+        if self._was_too_slow:
+            return True
+        return self._phase is _Phase.OBSERVING and self.is_far_behind
 
     def set_clock(self, now_ms: int) -> None:
         """Note the time. A long pause of this process says nothing about its speed, so it counts only in part."""
@@ -94,8 +109,8 @@ class LagMeter:
         """Return whether a lag request is due. The caller must then send one."""
         if self.age_ms < self._next_request_ms:
             return False
-        if not self._has_sent_request:
-            self._has_sent_request = True
+        if self._phase is not _Phase.OBSERVING:
+            self._phase = _Phase.OBSERVING
             self._unanswered.clear()
             self._queue_ms = 0
         self._next_request_ms = self.age_ms + _REQUEST_INTERVAL_MS
@@ -107,8 +122,7 @@ class LagMeter:
 
         The writes that left this server behind may have created many znodes.
         """
-        if self._refetched_znodes is not None:
-            self._refetched_znodes = max(self._refetched_znodes, znodes)
+        self._snapshot_znodes = max(self._snapshot_znodes, znodes)
 
     def on_data(self, size_bytes: int, *, replies: int, is_serving: bool) -> None:
         """Record that data has arrived from the leader. `replies` counts the replies to lag requests in it."""
@@ -117,8 +131,10 @@ class LagMeter:
             self._limit_ms = self._sync_ms  # This server has caught up, so initLimit no longer applies.
         for _ in range(min(replies, len(self._unanswered))):
             self._unanswered.popleft()
-        ahead_bytes = self._received_bytes - self._unanswered[0].received_bytes if self._unanswered else 0
-        self._queue_ms = self.lag_ms if ahead_bytes >= _QUEUE_BYTES_MIN else 0
+        if self._unanswered and self._received_bytes - self._unanswered[0].received_bytes >= _QUEUE_BYTES_MIN:
+            self._queue_ms = self.lag_ms
+        else:
+            self._queue_ms = 0
 
 
 def next_pause_ms(last_pause_ms: int, since_last_ms: int) -> int:

@@ -16,6 +16,7 @@ from tests.server.cluster.apache_voter import records
 from tests.server.takeover.participants import HOLD_MS, NAME, Participants
 from tests.waiting import DEADLINE_S, wait_until
 from tools.harness.fake_apache.ensemble import MEMBERS
+from zkstore.apache import lag
 from zkstore.apache.conversion import password_of
 from zkstore.cli import takeover as command
 from zkstore.cli.main import main
@@ -132,7 +133,7 @@ def test_a_server_hangs_up_for_lag_only_once_the_takeover_is_over(
     def hangs_up_when_late(service: apache_service.ApacheService) -> bool:
         peers, reasons = service.peers, []
         with monkeypatch.context() as patch:
-            patch.setattr(peers._lag, "_has_sent_request", True)
+            patch.setattr(peers._lag, "_phase", lag._Phase.OBSERVING)
             patch.setattr(peers._lag, "_queue_ms", 3_600_000)
             patch.setattr(peers, "_end", reasons.append)
             peers.tick()

@@ -248,10 +248,10 @@ class ApachePeers:
 
     def _new_lag_meter(self) -> LagMeter:
         settings = self._member.peer.state.settings
-        znodes = len(self._replica.tree.records) if self._was_too_slow else None
-        return LagMeter(
-            self._replica.now_ms, sync_ms=settings.sync_ms, init_ms=settings.init_ms, refetched_znodes=znodes
-        )
+        meter = LagMeter(self._replica.now_ms, sync_ms=settings.sync_ms, init_ms=settings.init_ms)
+        if self._was_too_slow:
+            meter.begin_refetch(len(self._replica.tree.records))
+        return meter
 
     def _new_interpreter(self) -> LeaderAdapter:
         return LeaderAdapter(
