@@ -153,7 +153,7 @@ class Versions:
             and self._has_lock()
             and file_status.is_dir(current)
             and any(current.iterdir())
-            and file_status.exists(_digest_file(current))
+            and not _has_digest_in_name(current)
             and self._layout.shows(_top_names(files))
         )
 
@@ -285,8 +285,10 @@ class Versions:
             copies.delete(self._home / "old")  # Until 0.12.0, a version had this name while it was deleted.
         self._delete_strays(versions)
         for version, successor in pairwise(versions):
-            if version in in_use or (version in kept and file_status.exists(_digest_file(version))):
+            if version in in_use:
                 continue
+            if version in kept and not _has_digest_in_name(version):
+                continue  # It needs neither deleting nor renaming.
             unused_ns = self._left_ns.get(version, _time_ns(successor))  # A host may have gone back to it since.
             if (left_ns := unused_ns + _KEEP_NS - time.time_ns()) > 0:
                 return left_ns / 1e9
@@ -317,7 +319,7 @@ class Versions:
 
     def _hide_digest(self, version: Path) -> Path:
         """Rename a version that stays, if its name holds its digest. A program that has it open keeps its files."""
-        if file_status.exists(_digest_file(version)):
+        if not _has_digest_in_name(version):
             return version
         time_and_mode, _, digest = version.name.rpartition("-")
         renamed = self._name(version, time_and_mode, digest)
@@ -357,10 +359,15 @@ def _digest_file(version: Path) -> Path:
     return version.with_suffix(_DIGEST)
 
 
+def _has_digest_in_name(version: Path) -> bool:
+    """Return whether a version is named as 0.11.0 named them, which shows its digest to every user."""
+    return not file_status.exists(_digest_file(version))
+
+
 def _digest_of(version: Path) -> str:
     try:
         return _digest_file(version).read_text("ascii", "replace").strip()  # An editor may have added a newline.
-    except FileNotFoundError:
+    except FileNotFoundError:  # The digest is in its name.
         return version.name.rpartition("-")[2]
 
 
