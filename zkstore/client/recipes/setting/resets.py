@@ -1,16 +1,18 @@
 """Tells a wrong object, or a wrongly named key, from the change of a program that shares the setting.
 
-Both bring keys that the setting's type does not declare. But a sharing program's `update` keeps all other keys. So a
-value is rejected if, against the last good stored value, an unknown key appears and a missing key would reset a field.
-That may also be one write that drops a key and adds another on purpose. So the rejection ends with a write that adds or
-changes a declared key, against the rejected data: its writer means this type.
+Both bring unknown keys, which the setting's type does not declare. But a sharing program's `update` keeps all other
+keys, whereas a mistake loses some. So each new value is compared with the last good one. It is rejected if it has a new
+unknown key, and also lacks a key whose field would then fall back to its default.
+
+A writer may also drop one key and add another on purpose. So the rejection ends when a later write adds or changes a
+declared key, because that shows that its writer means this type.
 
 An object is compared with the one that had its field or dict key. A list item is compared with the one that had its
 unique name, or else with the one that had its index, if the two agree in all fields that the new one stores.
 """
 
-from collections.abc import Iterator
-from typing import Any, Final
+from collections.abc import Iterable, Iterator
+from typing import Any, Final, NoReturn
 
 from zkstore.client.recipes.setting.codec import json_in
 from zkstore.client.recipes.setting.dumps import MAPPINGS, Dump, Mend, field_names, model_fields, plain_of
@@ -40,16 +42,51 @@ class ResetGuard:
 
         If `new` looks like one, but ends a rejection, return the fields that fall back to their defaults.
         """
-        appeared, reset = _differences(self._good, new) if self._good and new else ([], [])
-        if new and appeared and reset and not (self._rejected and _edits_declared_key(self._rejected, new)):
-            self._rejected = new
-            raise ValueError(
-                f"it has the new unknown keys {listed(appeared)}, and lacks {listed(reset)},"
-                " which would fall back to their defaults; store those keys too, with their defaults if you want these"
-            )
-        was_rejecting = self._rejected is not None
-        self._good, self._rejected = new, None
-        return reset if was_rejecting else []
+        if self._good is None or new is None:
+            self._accept(new)
+            return []
+
+        appeared, reset = _differences(self._good, new)
+        looks_wrong = bool(appeared and reset)
+        if self._rejected is None:
+            if looks_wrong:
+                self._reject(new, appeared, reset)
+            self._accept(new)
+            return []
+
+        if looks_wrong and not _edits_declared_key(self._rejected, new):
+            self._reject(new, appeared, reset)
+        self._accept(new)
+        return reset
+
+    def _accept(self, new: StoredValue | None) -> None:
+        self._good = new
+        self._rejected = None
+
+    def _reject(self, new: StoredValue, appeared: list[str], reset: list[str]) -> NoReturn:
+        self._rejected = new
+        raise ValueError(
+            f"it has the new unknown keys {listed(appeared)}, and lacks {listed(reset)},"
+            " which would fall back to their defaults; store those keys too, with their defaults if you want these"
+        )
+
+
+class _IdentityMap[Value]:
+    """A map whose keys are JSON objects, compared with `is`.
+
+    A plain dict would not do: JSON objects are not hashable, and equal ones at different places must stay apart.
+    """
+
+    def __init__(self, items: Iterable[tuple[object, Value]]) -> None:
+        # Each entry holds on to its key, so that no other object can get the same id.
+        self._entries = {id(key): (key, value) for key, value in items}
+
+    def __contains__(self, key: object) -> bool:
+        return id(key) in self._entries
+
+    def __getitem__(self, key: object) -> Value:
+        _, value = self._entries[id(key)]
+        return value
 
 
 def _differences(old: StoredValue, new: StoredValue) -> tuple[list[str], list[str]]:
@@ -69,20 +106,29 @@ def _edits_declared_key(old: StoredValue, new: StoredValue) -> bool:
 
     Decoded values would not do: they hide a key that is added with its default, and change when a key is removed.
     """
-    paired = {id(pair.raw): pair for each in (old, new) for pair in pairs(each.raw, plain_of(each.value, Mend.ALL))}
+    pair_of = _IdentityMap((pair.raw, pair) for pair in pairs(new.raw, plain_of(new.value, Mend.ALL)))
 
     def differs(before: Any, after: Any) -> bool:
         if isinstance(before, list) and isinstance(after, list):
             return len(before) != len(after) or any(map(differs, before, after, strict=True))
-        if not (isinstance(before, dict) and isinstance(after, dict)):
-            return before != after and repr(before) != repr(after)  # NaN does not equal itself.
-        pair = paired.get(id(after))
-        if pair and pair.dump is not None and issubclass(pair.dump.kind, MAPPINGS) and before.keys() != after.keys():
-            return True  # A dict's keys are its content, and are no fields.
-        declared = after.keys() - _unknown_keys([pair] if pair else [])
+        if isinstance(before, dict) and isinstance(after, dict):
+            return object_differs(before, after)
+        return before != after and repr(before) != repr(after)  # NaN does not equal itself.
+
+    def object_differs(before: dict[str, Any], after: dict[str, Any]) -> bool:
+        declared = set(after)
+        if after in pair_of:
+            pair = pair_of[after]
+            if _is_mapping(pair) and before.keys() != after.keys():
+                return True  # A dict's keys are its content, and are no fields.
+            declared -= _unknown_keys([pair])
         return any(key not in before or differs(before[key], after[key]) for key in declared)
 
     return differs(old.raw, new.raw)
+
+
+def _is_mapping(pair: Pair) -> bool:
+    return pair.dump is not None and issubclass(pair.dump.kind, MAPPINGS)
 
 
 def _may_lose_keys(olds: list[Any], news: list[Any]) -> bool:
@@ -109,46 +155,47 @@ class _Comparison:
     def __init__(self, stored: list[Pair]) -> None:
         self.appeared: list[str] = []
         self.reset: list[str] = []
-        self._stored = {id(pair.dump): pair for pair in stored if pair.dump is not None}
+        self._pair_of = _IdentityMap((pair.dump, pair) for pair in stored if pair.dump is not None)
 
     def compare(self, old: Any, new: Any, prefix: str) -> None:
         if isinstance(new, list):
             for index, before, item in self._paired_items(items_of(old), items_of(new)):
                 self.compare(before, item, f"{prefix}{index}.")
         elif self._are_comparable(old, new):
-            had = self._stored[id(old)].raw
-            self.appeared += [prefix + key for key in _unknown_keys([self._stored[id(new)]]) if key not in had]
+            had = self._pair_of[old].raw
+            self.appeared += [prefix + key for key in _unknown_keys([self._pair_of[new]]) if key not in had]
             missing = self._stored_fields(old) - self._stored_fields(new)
             self.reset += [prefix + name for name in missing if _field(old, name) != _field(new, name)]
             for key, part in new.items():
                 self.compare(old.get(key), part, f"{prefix}{key}.")
 
     def _paired_items(self, olds: list[Dump], news: list[Dump]) -> Iterator[tuple[int, Dump, Dump]]:
-        named = {id(new): old for old, new in namesakes(olds, news)}
-        taken = set(map(id, named.values()))
+        named = namesakes(olds, news)
+        old_namesake = _IdentityMap((new, old) for old, new in named)
+        new_namesake = _IdentityMap(named)
         for index, new in enumerate(news):
-            if id(new) in named:
-                yield index, named[id(new)], new
-            elif index < len(olds) and id(olds[index]) not in taken and self._agrees(olds[index], new):
+            if new in old_namesake:
+                yield index, old_namesake[new], new
+            elif index < len(olds) and olds[index] not in new_namesake and self._agrees(olds[index], new):
                 yield index, olds[index], new
 
     def _agrees(self, old: Any, new: Any) -> bool:
         """Return whether `old` has the same values as `new` wherever `new` stores one."""
         if not self._are_comparable(old, new):
             return bool(old == new)
-        raw = self._stored[id(new)].raw
+        raw = self._pair_of[new].raw
         return all(
             self._agrees(old[key], part) for key, part in new.items() if key in old and key_in(raw, key, new) in raw
         )
 
     def _are_comparable(self, old: Any, new: Any) -> bool:
-        return id(old) in self._stored and id(new) in self._stored and old.kind is new.kind
+        return old in self._pair_of and new in self._pair_of and old.kind is new.kind
 
     def _stored_fields(self, dump: Dump) -> set[str]:
         """Return the names of the fields that have not taken their defaults."""
         if fields := model_fields(dump.source):  # Only the model knows what its aliases and validators have read.
             return set(dump.source.model_fields_set & fields.keys())
-        return self._stored[id(dump)].raw.keys() & field_names(dump.kind)
+        return self._pair_of[dump].raw.keys() & field_names(dump.kind)
 
 
 def _unknown_keys(stored: list[Pair]) -> set[str]:
