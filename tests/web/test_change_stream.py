@@ -46,7 +46,7 @@ async def next_change(pieces: trio.MemoryReceiveChannel[bytes]) -> object:
 
 def stream_of(live: LiveWebUi) -> ChangeStream:
     """Return an unauthenticated user's stream, which checks for changes only when the test says so."""
-    return ChangeStream(UserView(live.web_ui.app.trees, HistoryAccess(()), sees_sessions=False), str)
+    return ChangeStream(UserView(live.web_ui.app.trees, HistoryAccess(()), sees_sessions=False))
 
 
 async def told_at_once(stream: ChangeStream) -> list[object]:
@@ -59,7 +59,7 @@ async def told_at_once(stream: ChangeStream) -> list[object]:
             looking.cancel()
 
     with trio.CancelScope() as looking:
-        await stream.feed(give, is_allowed=lambda: True, is_serving=lambda: True)
+        await stream.feed(give, facts=lambda: "{}", is_allowed=lambda: True, is_serving=lambda: True)
     return [json.loads(event.data) for event in events[:-1]]
 
 

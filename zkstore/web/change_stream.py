@@ -37,11 +37,9 @@ class ChangeStream:
         user: the user who has the tab open, or None without a cookie.
     """
 
-    def __init__(self, reader: UserView, facts: Callable[[], str]) -> None:
-        """`facts` returns the server's status as JSON, which is sent every second."""
+    def __init__(self, reader: UserView) -> None:
         self.user: WebUser | None = None
         self._reader = reader
-        self._facts = facts
         self._records: dict[bytes, bytes | None] = {}
         self._pending: dict[bytes, str] = {}  # the kind of each change that is not sent yet, by path
         self._turn = 0
@@ -82,8 +80,13 @@ class ChangeStream:
                 self._pending[path] = _difference(known, now)
         self._records = records
 
-    async def feed(self, emit: Emit, is_allowed: Callable[[], bool], is_serving: Callable[[], bool]) -> None:
-        """Send changes until the user logs out or loses the login, or until cancelled."""
+    async def feed(
+        self, emit: Emit, facts: Callable[[], str], is_allowed: Callable[[], bool], is_serving: Callable[[], bool]
+    ) -> None:
+        """Send changes until the user logs out or loses the login, or until cancelled.
+
+        `facts` returns the server's status as JSON, which is sent every second.
+        """
         now = self._reader.trees.current
         zxid = -1
         sent_s = -1
@@ -98,7 +101,7 @@ class ChangeStream:
             poll = int(trio.current_time() * _POLLS_PER_SECOND)
             if poll // _POLLS_PER_SECOND != sent_s:
                 sent_s = poll // _POLLS_PER_SECOND
-                events.append(ServerSentEvent(self._facts(), "facts"))
+                events.append(ServerSentEvent(facts(), "facts"))
 
             if events and not is_allowed():
                 return

@@ -102,9 +102,11 @@ class WriteApi:
         """Return what a `ChangeStream` would send now: the server's status, and which of the tab's znodes differ."""
         live = self._app.live
         assert live is not None, "files have no such route"
-        stream = ChangeStream(self._app.status_reader(request), facts=str)
+        stream = ChangeStream(self._app.status_reader(request))
         stream.show(parameters.shown_znodes(await parameters.body(request)))
-        changes = stream.changes() if live.view.is_serving() else []
+        changes = []
+        if live.view.is_serving():
+            changes = stream.changes()
         return {
             "facts": server_status.heartbeat(live.view, live.replica),
             "changes": [{"path": values.text(path), "what": what} for path, what in changes],
@@ -151,8 +153,9 @@ class WriteApi:
         for _ in range(_CREATE_TRIES_MAX):
             await client.sync()  # The parent's ACL must be current too, because another server may just have closed it.
             parents = single.missing_parents(self._app.current_record, wanted, bytes_max)
+            topmost = parents[0] if parents else wanted
             try:
-                acl = await self._acl_for_create(request, given, client, (*parents, wanted)[0])
+                acl = await self._acl_for_create(request, given, client, topmost)
                 return self._done(request, user, {"path": await create(acl=acl, parents=parents)})
             except (NoNodeError, NodeExistsError) as error:  # Somebody may have created or deleted a parent meanwhile.
                 if isinstance(error, NodeExistsError) and error.path not in parents:
@@ -166,8 +169,10 @@ class WriteApi:
         parent = parent_of(path.encode())
         if given.get("acl"):
             return new_acls.exactly(self._app.entered_acl(request, given, path, shown_at=parent))
+        if self._app.inherits_acl:
+            return OPEN_ACL
         try:
-            return OPEN_ACL if self._app.inherits_acl else await new_acls.acl_below(client, parent.decode())
+            return await new_acls.acl_below(client, parent.decode())
         except new_acls.AclNeededError as error:
             record = self._app.current_record(parent)
             if record and not self._app.reader(request).access.has_permission(CREATE, acl_of(record)):
@@ -183,15 +188,24 @@ class WriteApi:
         given = await parameters.body(request)
         path = parameters.text_path(given)
         parent = single.nearest_existing(self._app.current_record, path, self._app.frame_bytes_max)
+        acl, needs_acl = await self._default_acl_below(client, parent)
+        preview = {
+            "parent": parent,
+            "acl": values.acl_value(acl),
+            "needs_acl": needs_acl,
+            "is_protected": bool(opens(OPEN_ACL, acl)),
+            "is_more_open": "acl" in given and bool(opens(parameters.acl_of(given), acl)),
+        }
+        return self._done(request, user, preview)
+
+    async def _default_acl_below(self, client: Client, parent: str) -> tuple[tuple[Acl, ...], str]:
+        """Return the ACL to offer for a child of `parent`, and why it is no default, or "" if it is one."""
         try:
-            acl, needs_acl = await new_acls.acl_below(client, parent), ""
+            return await new_acls.acl_below(client, parent), ""
         except new_acls.AclNeededError as error:
-            acl, needs_acl = error.advised, "" if self._app.inherits_acl else error.reason
-        found = {"parent": parent, "acl": values.acl_value(acl), "needs_acl": needs_acl}
-        is_more_open = "acl" in given and bool(opens(parameters.acl_of(given), acl))
-        return self._done(
-            request, user, found | {"is_protected": bool(opens(OPEN_ACL, acl)), "is_more_open": is_more_open}
-        )
+            if self._app.inherits_acl:
+                return error.advised, ""
+            return error.advised, error.reason
 
     async def _set(self, request: Request) -> Any:
         given = await parameters.body(request)
