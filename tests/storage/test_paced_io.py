@@ -11,6 +11,7 @@ from zkstore.common.checksum import crc32
 from zkstore.errors import GivenUpError
 from zkstore.storage import paced_io
 
+MIB = 1 << 20
 CONTENT = os.urandom(1 << 16) * 40 + b"and the rest"
 
 
@@ -67,10 +68,35 @@ def test_an_existing_file_is_not_overwritten(tmp_path: Path) -> None:
 def test_what_was_written_is_synced_to_the_last_byte_and_the_whole_file_at_the_end(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    calls: list[tuple[object, ...]] = []
+
+    def write_back(descriptor: int, at: int, length: int) -> bool:
+        calls.append(("write_back", descriptor, at, at + length))
+        return True
+
+    monkeypatch.setattr(system, "write_back", write_back)
+    monkeypatch.setattr(os, "fdatasync", lambda descriptor: calls.append(("fdatasync", descriptor)))
+    with (tmp_path / "large").open("wb") as file:
+        file.write(bytes(2 * MIB + 1))  # The last byte is alone in its piece.
+        file.flush()
+        descriptor = file.fileno()
+        paced_io.sync(descriptor, tmp_path / "large", CountingUrgency())
+    assert calls == [
+        ("write_back", descriptor, 0, MIB),
+        ("write_back", descriptor, MIB, 2 * MIB),
+        ("write_back", descriptor, 2 * MIB, 3 * MIB),
+        ("fdatasync", descriptor),
+    ]
+
+
+def test_a_file_system_that_cannot_write_back_pieces_still_syncs_the_whole_file(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     synced: list[int] = []
+    monkeypatch.setattr(system, "write_back", lambda *_: False)
     monkeypatch.setattr(os, "fdatasync", synced.append)
     with (tmp_path / "large").open("wb") as file:
-        file.write(CONTENT * 3)
+        file.write(CONTENT)
         file.flush()
         paced_io.sync(file.fileno(), tmp_path / "large", CountingUrgency())
         assert synced == [file.fileno()]
