@@ -41,7 +41,7 @@ def in_parallel(*works: Callable[[], object]) -> None:
     def run(work: Callable[[], object]) -> None:
         try:
             work()
-        except AssertionError as failure:
+        except BaseException as failure:  # noqa: BLE001 - The test's own thread raises it again.
             failures.append(failure)
 
     threads = [threading.Thread(target=run, args=(work,), daemon=True) for work in works]
