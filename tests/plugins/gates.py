@@ -83,8 +83,7 @@ PARTS: Final = {
     "slow": Part(
         ["light"],
         [
-            "(admin|cli|common|native|net|offline|plugins|testing)/",
-            "test_installation.py",
+            "(admin|cli|common|installation|native|net|offline|plugins|testing)/",
             "client/(threads/|test_loops.py|test_types.py)",
             "in_use/test_large_writes.py::test_if_nothing_disturbs_it",
             "interop/(?!test_(crash|restarts|process).py)",
