@@ -22,9 +22,9 @@ MEANINGS: Final = {
     "connection_stat_reset": "resets the counters of all connections",
     "connections": "each connection, with its session, counters and latencies",
     "dirs": "the size of the data and of the log on disk",
-    "dump": "sessions by expiry time, and their ephemerals",
+    "dump": "the sessions, grouped by expiry time, and their ephemeral znodes",
     "end_session": 'ends a session, whichever server it uses; example body: `{"session": "0x100003a2b4c0007"}`',
-    "environment": "the release, the host and the process",
+    "environment": "details of zkstore's release, the host and the server's process",
     "get_trace_mask": "ZooKeeper's trace mask, which zkstore ignores",
     "hand_over": 'makes `server_id` the leader; you can send it to any server; example body: `{"server_id": 2}`',
     "hash": "recent checksums of the tree, to compare servers",
@@ -39,26 +39,28 @@ MEANINGS: Final = {
     "observer_connection_stat_reset": "does nothing; ZooKeeper's tools may call it",
     "observers": "the observers that are in sync with this server",
     "refuse": 'refuses an address on all servers; example body: `{"target": "10.0.0.7", "duration_s": 600}`',
-    "rebalance": "for up to 10 s, server `server_id` turns away new clients while it has at least `share` clients;"
-    ' connected clients stay; example body: `{"server_id": 2, "share": 40}`',
+    "rebalance": "one step of `zkstore rebalance`: for up to 10 s, the server `server_id` refuses new clients whenever"
+    ' it already has `share` clients or more; it closes no connections; example body: `{"server_id": 2, "share": 40}`',
     "restore": "replaces the tree with the snapshot in the request body; sessions are kept",
     "ruok": "replies once the server has loaded its data",
-    "scrub": "starts a scrub (a check and repair of this server's files), and returns its sequence `number`",
-    "compact": "starts a scrub and then a compaction, whose result is `compaction` in `scrub_status`",
-    "scrub_status": "how many scrubs have `begun` and `ended`, what they have `found`, and what is `unrepaired`",
-    "server_stats": "the role, the zxid, the number of znodes, counters and latencies",
+    "scrub": "starts a scrub, and returns its `number`, which you can compare with the counts in `scrub_status`",
+    "compact": "starts a scrub, and then compacts this server's files to free disk space; `scrub_status` reports the"
+    " result in its field `compaction`",
+    "scrub_status": "how many scrubs have `begun` and `ended`, the damage that they have `found`, and the damage that"
+    " is still `unrepaired`",
+    "server_stats": "whether the server leads or follows, its last zxid, the number of znodes, counters and latencies",
     "set_trace_mask": "sets the trace mask, which has no effect",
     "share": "how many sessions each server has, and how many of them `zkstore rebalance` could move",
     "shed_connections": 'closes a percentage of the connections; example body: `{"percentage": 30}`',
-    "snapshot": "the tree, as a snapshot for Apache's server",
+    "snapshot": "downloads the whole tree, in Apache ZooKeeper's snapshot format",
     "stat_reset": "resets the server's counters and latencies",
     "stats": "the server's stats, and a line for each connection",
     "system_properties": "the environment, and the settings that differ from their defaults",
     "health": "the faults of the whole ensemble, each with its cause and remedy; see `zkstore manual alerts`",
     "top": "the busiest clients and paths, and slow requests; see `zkstore manual load`",
     "voting_view": "the voters and their addresses",
-    "warnings": "large znodes, expiring certificates, an overdue backup",
-    "watch_summary": "the number of data watches, and of their connections and paths",
+    "warnings": "the current warnings, such as large znodes, expiring certificates or an overdue backup",
+    "watch_summary": "how many data watches there are, how many connections have set them, and on how many paths",
     "watches": "the watched paths of each session",
     "watches_by_path": "the sessions that watch each path",
     "zabstate": "the server's phase in Zab, the replication protocol, such as election or broadcast",
@@ -93,7 +95,7 @@ def four_letter_words() -> str:
     assert commands >= set(words), "a word that is no admin command needs a meaning"
     lines = [f"- `{word}`: {meaning}" for word, meaning in sorted(_WORD_MEANINGS.items())]
     names = ", ".join(f"`{word}`" for word in words)
-    lines.append(f"- {names}: as the admin commands with these names")
+    lines.append(f"- {names}: each does the same as the admin command with that name or alias")
     return "\n".join(lines)
 
 
