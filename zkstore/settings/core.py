@@ -30,35 +30,38 @@ class CoreSettings:
     local_sessions: bool = setting(False, "localSessionsEnabled", plain.boolean,
         "in an ensemble, make new sessions local: known only to the server that the client connects to")
     local_sessions_upgrading: bool = setting(False, "localSessionsUpgradingEnabled", plain.boolean,
-        "make a local session global when it creates an ephemeral znode; otherwise that create fails")
+        "turn a local session into an ordinary one when it creates an ephemeral znode; if false, the create fails")
     read_only_mode: bool = setting(False, "readonlymode.enabled", plain.boolean,
-        "without a leader, serve reads to read-only clients; also answer the four-letter word isro")
+        "while there is no leader, serve reads to clients that accept read-only mode; also enables the four-letter"
+        " word isro")
     frame_bytes_max: int = setting(limits.FRAME_BYTES_MAX, "jute.maxbuffer", plain.frame_bytes,
         "largest request, in bytes; must be the same on all servers")
     close_session_ephemerals_max: int = setting(
         limits.CLOSE_SESSION_PATHS_MAX, "zkstore.closeSessionEphemeralsMax", plain.whole_number(1, 1_000_000),
-        "maximum ephemerals deleted in one txn when a session ends; more take several txns, newest first")
+        "maximum ephemeral znodes that one txn deletes when a session ends; a session with more is cleaned up in"
+        " several txns, newest znodes first")
     outstanding_requests_max: int = setting(
         limits.OUTSTANDING_REQUESTS_MAX, "globalOutstandingLimit", plain.at_least(1),
         "maximum writes in progress for one server's clients; further writes wait")
 
     # Throttling.
     throttle_tokens: int = setting(0, "connection_throttle_tokens", plain.limit,
-        "tokens of the connection throttle: how many sessions may connect in a burst; 0: no limit")
+        "size of the connection throttle's bucket: how many sessions may connect in a burst; 0: no limit")
     throttle_fill_ms: int = setting(1, "connection_throttle_fill_time", plain.at_least(1),
         "ms between two refills of the connection throttle")
     throttle_fill_count: int = setting(1, "connection_throttle_fill_count", plain.at_least(1),
         "tokens that each refill adds to the connection throttle")
     throttle_freeze_ms: int | None = setting(None, "connection_throttle_freeze_time", plain.number_or_default(0),
-        "ms between two changes of the chance that the throttle drops a connection at random; -1: no random drops")
+        "let the connection throttle also drop new connections at random, and adjust the probability at most once in"
+        " this many ms; -1: no random drops")
     throttle_drop_increase: float = setting(0.02, "connection_throttle_drop_increase", plain.ratio,
-        "how much the chance of a random drop rises while the throttle has no tokens")
+        "step by which the connection throttle raises the probability of a random drop while its bucket is empty")
     throttle_drop_decrease: float = setting(0.002, "connection_throttle_drop_decrease", plain.ratio,
-        "how much the chance of a random drop falls while the throttle is full")
+        "step by which the connection throttle lowers the probability of a random drop while its bucket is full")
     throttle_decrease_ratio: float = setting(0.0, "connection_throttle_decrease_ratio", plain.ratio,
-        "the throttle counts as full while at most this fraction of its tokens is used")
+        "the connection throttle treats its bucket as full while at most this fraction of the tokens is missing")
     throttle_weighs: bool = setting(False, "connection_throttle_weight_enabled", plain.boolean,
-        "let new, renewed and local sessions cost different numbers of tokens")
+        "use weights in the connection throttle: new, reconnecting and local sessions cost different numbers of tokens")
     throttle_new_weight: int = setting(3, "connection_throttle_global_session_weight", plain.at_least(1),
         "tokens that a new session costs, if the throttle uses weights")
     throttle_renewed_weight: int = setting(2, "connection_throttle_renew_session_weight", plain.at_least(1),
@@ -66,11 +69,12 @@ class CoreSettings:
     throttle_local_weight: int = setting(1, "connection_throttle_local_session_weight", plain.at_least(1),
         "tokens that a local session costs, if the throttle uses weights")
     requests_max: int = setting(0, "request_throttle_max_requests", plain.limit,
-        "a second limit on writes in progress, besides globalOutstandingLimit; enables the next three settings; 0: off")
+        "like globalOutstandingLimit, and the lower of the two applies; the next three settings work only if this one"
+        " is set; 0: off")
     request_wait_ms_max: int = setting(0, "throttled_op_wait_time", plain.limit,
-        "ms that a request may wait for admission before it is refused; 0: no limit")
+        "ms that a request may wait in the server's queue before it is refused; 0: no limit")
     drop_stale_requests: bool = setting(True, "request_throttle_drop_stale", plain.boolean,
-        "close a connection whose waiting request is stale; needs request_stale_latency_check")
+        "close a connection if request_stale_latency_check finds one of its queued requests stale")
     check_request_age: bool = setting(False, "request_stale_latency_check", plain.boolean,
         "count a request as stale when it has waited longer than its session's timeout")
 
@@ -104,14 +108,15 @@ class CoreSettings:
         "a znode that is created with the open ACL gets its parent's ACL; set it on all servers")
     # The value is hashlib's name for the algorithm.
     digest_algorithm: str = setting(DIGEST_ALGORITHM, "DigestAuthenticationProvider.digestAlg", plain.digest_algorithm,
-        "hash for digests, the same on all servers: SHA1 (default), SHA-256, SHA3-256 and others")
+        "hash for digest passwords: SHA1 (default), SHA-256, SHA3-256 and others; must be the same on all servers")
     super_digest: str | None = setting(None, "DigestAuthenticationProvider.superDigest", plain.super_digest,
-        "digest of the user who bypasses all ACLs; `zkstore digest super` makes it", secret=True)
+        "password hash of the superuser, who bypasses all ACLs; create it with `zkstore digest super`", secret=True)
     x509_super_user: str | None = setting(None, "X509AuthenticationProvider.superUser", plain.name,
         "subject of the certificate that bypasses all ACLs")
     # If it is empty, any name matches.
     ensemble_names: frozenset[str] = setting(frozenset(), "ensembleAuthName", plain.names,
-        "names of this ensemble; with authProvider ensemble, a client that asks for another name is refused")
+        "names of this ensemble; if the scheme ensemble is enabled in authProvider, a client that expects an ensemble"
+        " of another name is refused")
     sasl_any_user: str | None = setting(None, "letAnySaslUserDoX", plain.name,
         "wildcard user name for ACLs: if you set it to anyone, the id sasl:anyone matches every SASL user")
     checks_acl_early: bool = setting(False, "enableEagerACLCheck", plain.boolean,
