@@ -22,19 +22,21 @@ DIFFERENCES: Final = {
         is_in_3_9=True,
     ),
     "exists needs read": KnownDifference(
-        "exists needs READ permission. Events go only to clients that may read the znode, even after setWatches.",
+        "The request exists needs READ permission, and watch events go only to clients that may read the znode. This "
+        "also applies to watches that a client restores with setWatches.",
         "Apache ZooKeeper 3.8.4 and 3.9.2 closed this hole (CVE-2024-23944), and 3.9.6 did so for setWatches.",
         is_in_3_9=True,
     ),
     "withheld events": KnownDifference(
-        "If a znode changes while a client may not read it, the client's one-shot watch stays set, and fires once a "
-        "login gives the client READ permission. Apache's server drops the watch.",
-        "A vanished watch would reveal that a protected znode changed. Also, a client may log in after it sets its "
-        "watches.",
+        "If a znode changes while a client may not read it, the client's one-shot watch is kept. It fires once the "
+        "client logs in and gains READ permission. Apache's server drops the watch.",
+        "If the watch vanished, the client could tell that a protected znode had changed. Also, a client may log in "
+        "after it sets its watches.",
     ),
     "closed znodes counted": KnownDifference(
-        "getAllChildrenNumber does not count what is below a znode that the client may not read; Apache's counts it.",
-        "getChildren would not list those znodes, and their number reveals activity.",
+        "getAllChildrenNumber does not count the descendants of a znode that the client may not read. Apache's server "
+        "counts them.",
+        "getChildren would not list those descendants, and their number reveals activity.",
     ),
     "kinds of watches": KnownDifference(
         "checkWatches and removeWatches accept the watcher types 4 (persistent) and 5 (persistent recursive). Apache's "
@@ -48,23 +50,26 @@ DIFFERENCES: Final = {
         is_in_3_9=True,
     ),
     "odd paths": KnownDifference(
-        "If a reply repeats a path that is not UTF-8, or has characters above U+FFFF, the path is unchanged. Apache's "
-        "server alters such a path.",
+        "Some replies repeat the request's path. If that path is not UTF-8, or has characters above U+FFFF, zkstore "
+        "repeats it unchanged. Apache's server alters it.",
         "No znode can have such a name, and a client expects the path that it sent.",
     ),
     "unknown opcodes": KnownDifference(
         "An unknown opcode gets -6 (Unimplemented), and the connection stays open. Apache's server disconnects.",
-        "The stream is still intact, so a newer client loses one feature instead of its connection.",
+        "The server can still read the next request, so a newer client loses only one feature instead of its "
+        "connection.",
     ),
     "watch modes": KnownDifference(
-        "A connection can have several watch modes on one path. In Apache's server the last one replaces the others.",
+        "A connection can have watches of several modes on one path, such as persistent and recursive. In Apache's "
+        "server, the last mode replaces the others.",
         "Apache ZooKeeper 3.9 keeps all modes too. In earlier releases, a getData with a watch made a persistent watch "
         "fire only once.",
         is_in_3_9=True,
     ),
     "closed opcodes": KnownDifference(
-        "deleteContainer, createSession, and check outside a multi are treated as unknown opcodes.",
-        "Apache's server accepts them without any permission, and check can damage its log.",
+        "If a client sends deleteContainer or createSession as a request, or check outside a multi, it gets the same "
+        "error as for an unknown opcode.",
+        "Apache's server accepts these requests without checking permissions, and such a check can damage its log.",
     ),
     "multi flags": KnownDifference(
         "If a create in a multi has unknown flags, or a TTL flag without a TTL, the whole multi fails with -5 "
@@ -75,13 +80,13 @@ DIFFERENCES: Final = {
     ),
     "pipelined setACL": KnownDifference(
         "A write after a setACL is checked against the new ACL, even before the setACL is committed.",
-        "Apache's server uses the old ACL until then, so the result depends on timing. Apache has a fix, which is not "
-        "in 3.9.",
+        "Apache's server uses the old ACL until the commit, so the result depends on timing. Apache has fixed this, "
+        "but not in release 3.9.",
     ),
     "wrong passwords": KnownDifference(
-        "An attempt to resume a session with a wrong password is rejected, and the session's real client is not "
-        "disturbed. Apache's server disconnects that client.",
-        "Session ids are not secret: every ephemeral znode shows its owner's id.",
+        "If somebody tries to resume a session with a wrong password, the session's real client stays connected. "
+        "Apache's server disconnects the real client.",
+        "Anybody could otherwise disconnect a client, because every ephemeral znode shows its owner's session id.",
     ),
     "others' watches": KnownDifference(
         "checkWatches finds only the connection's own watches.",
@@ -95,32 +100,33 @@ DIFFERENCES: Final = {
         is_in_3_9=True,
     ),
     "failed bodies": KnownDifference(
-        "The reply to a failed request ends after its error code. Apache's multiRead may add partial results.",
+        "The reply to a failed request ends after its error code. Apache's server may append partial results to a "
+        "failed multiRead.",
         "Clients do not read those results.",
     ),
     "ephemeral containers": KnownDifference(
-        "createContainer with the ephemeral flag makes a container that outlives the session. Apache's server deletes"
-        " it if the session ends during the create.",
-        "A container has no owner.",
+        "If createContainer has the ephemeral flag, the container still outlives the session. Apache's server deletes "
+        "the container if the session ends during the create.",
+        "A container does not belong to a session.",
     ),
     "endless ttl": KnownDifference(
-        "createTTL without a TTL flag and with the TTL -1 gets -8 (BadArguments).",
-        "Apache's server logs a txn that it cannot apply.",
+        "A createTTL request that has no TTL flag, and a TTL of -1, fails with the error -8 (BadArguments).",
+        "Apache's server accepts the request, and logs a txn that it then cannot apply.",
     ),
     "the empty path counted": KnownDifference(
-        "getAllChildrenNumber gives the same number for the empty path as for /. Apache's server agrees for /, but "
-        "counts one more for the empty path.",
+        "getAllChildrenNumber returns the same number for the empty path as for /. Apache's server returns one more "
+        "for the empty path.",
         "The empty path means the root.",
     ),
     "paths without a slash": KnownDifference(
-        "For a null path or a path without a slash, checkWatches finds no watch; Apache's server answers -5 "
-        "(MarshallingError). For a null path, addWatch answers -5; Apache's server accepts the request.",
-        "checkWatches of Apache ZooKeeper 3.9 does the same, and a null path cannot be watched.",
+        "Given a null path or a path without a slash, checkWatches reports that there is no watch, where Apache's "
+        "server answers -5 (MarshallingError). Given a null path, addWatch answers -5, where Apache's server accepts "
+        "the request.",
+        "In Apache ZooKeeper 3.9, checkWatches behaves as in zkstore. A null path cannot be watched.",
     ),
     "null in a multi": KnownDifference(
-        "A multi with a null path uses up a zxid, like every other failed write. On Apache's server, the zxid in "
-        "replies does not advance.",
-        "All failed writes follow one rule, and a gap in zxids does no harm.",
+        "A multi with a null path fails, and uses up a zxid. Apache's server does not advance the zxid in its replies.",
+        "Every other failed write uses up a zxid too, and a gap in zxids does no harm.",
     ),
     "order of ephemerals": KnownDifference(
         "A session's ephemerals are deleted in a fixed order, and in several txns if there are very many; see the next"
@@ -128,26 +134,28 @@ DIFFERENCES: Final = {
         "The order is unspecified. One txn for a million znodes would hold up all clients for seconds.",
     ),
     "order of children": KnownDifference(
-        "getChildren often lists names in the order of their creation, and in another order after a restart. Apache's"
-        " server lists them in the order of their hashes.",
-        "The order is unspecified, so sort the names. A lock that forgets to sort can work here and fail on Apache.",
+        "getChildren often lists children in the order of their creation, but the order can change after a restart. "
+        "Apache's server orders them by the hashes of their names.",
+        "The order is unspecified, so always sort the names. A lock recipe that forgets to sort can work on zkstore "
+        "and fail on Apache.",
     ),
     "order of identities": KnownDifference(
-        "The ACL scheme auth expands to the connection's identities in the order of their logins. Apache's server "
-        "uses any order.",
-        "The order is unspecified and means nothing.",
+        "An ACL entry with the scheme `auth` expands to the client's identities in the order in which the client "
+        "logged in. Apache's server uses any order.",
+        "The order is unspecified, and has no effect.",
     ),
     "odd quotas": KnownDifference(
-        "If a quota's stats znode has null or malformed data, the usage counts as zero. Apache's server exits.",
+        "If a quota's `zookeeper_stats` znode has null or malformed data, zkstore takes the usage to be zero. "
+        "Apache's server exits.",
         "A client must not be able to stop the server.",
     ),
     "watches at the empty path": KnownDifference(
-        "A watch on the empty path watches the root. In Apache's server it never fires.",
-        "Reads of the empty path return the root, so their watches belong there too.",
+        "A watch on the empty path watches the root. In Apache's server, such a watch never fires.",
+        "A read of the empty path returns the root, so its watch should be on the root too.",
     ),
     "odd reconfigs": KnownDifference(
-        "A malformed reconfig uses up a zxid, like every other failed write.",
-        "All failed writes follow one rule, and a gap in zxids does no harm.",
+        "A malformed reconfig request fails, and uses up a zxid.",
+        "Every other failed write uses up a zxid too, and a gap in zxids does no harm.",
     ),
     "IPv6 in ACLs": KnownDifference(
         "An ACL may name IPv6 addresses.",
@@ -155,21 +163,24 @@ DIFFERENCES: Final = {
         is_in_3_9=True,
     ),
     "logins without a user": KnownDifference(
-        "If a digest login had no user or no password, getACL shows its entry as `(no user):x` to clients without the "
-        "admin permission. Apache's server shows the name.",
-        "That name is all that it takes to log in.",
+        "A digest login may lack the user or the password. getACL shows the ACL entry for such a login as `(no "
+        "user):x` to clients without the admin permission. Apache's server shows the name in the entry.",
+        "For such a login, the name alone is enough to log in, so it is as secret as a password.",
     ),
     "super in ACLs": KnownDifference(
-        "The superuser may set an ACL with the scheme `super`. Apache's server refuses that with -114.",
-        "Nobody else can set such an ACL, so it proves that a limit, or a request to forget, is the superuser's.",
+        "The superuser may set an ACL with the scheme `super`. Apache's server refuses that with -114 (InvalidACL).",
+        "zkstore stores client limits and requests of `zkstore forget` in znodes. Nobody else can set such an ACL, so "
+        "it proves that the superuser wrote the znode.",
     ),
     "roles": KnownDifference(
-        "An ACL may name a [role](access.md#roles), and whoAmI lists a client's roles. Apache's server refuses a new "
-        "ACL with that scheme, and admits nobody by a stored one.",
-        "A team can then admit and remove its members without the superuser, and without rewriting its znodes' ACLs.",
+        "An ACL entry may name a role, which is a named group of logins (see `zkstore manual access`), and whoAmI "
+        "lists a client's roles. Apache's server refuses to set such an ACL. If its data already has one, the role's "
+        "entry admits nobody.",
+        "With a role, a team can add and remove its members without the superuser, and without rewriting the ACLs of "
+        "its znodes.",
     ),
     "long ACLs": KnownDifference(
-        "An ACL of more than 1,024 entries gets InvalidACL. Apache's server has no limit.",
+        "An ACL of more than 1,024 entries is refused with InvalidACL. Apache's server has no limit.",
         "Each znode stores its own copy of its ACL, which is rewritten whenever the znode changes.",
     ),
     "declined sasl": KnownDifference(
@@ -184,7 +195,7 @@ DIFFERENCES: Final = {
     ),
     "early pings": KnownDifference(
         "A ping is answered at once, ahead of requests in progress.",
-        "Clients treat a late reply as a dead server, and a slow disk should not cause that.",
+        "A client concludes from a late reply that the server is dead. A slow disk should not cause that.",
     ),
 }
 
@@ -192,7 +203,7 @@ CONFIGURATION: Final = (
     KnownDifference(
         "Quotes around a value, a trailing comment and a trailing semicolon are removed. Apache's server keeps them "
         "in the value.",
-        "They are almost never meant as part of the value. Passwords stay as written.",
+        "They are almost never meant as part of the value. Passwords are the exception: nothing is removed from them.",
     ),
     KnownDifference(
         "A Windows path, or a path with an unexpanded variable, is refused. Apache's server makes a directory of that"
@@ -204,60 +215,64 @@ CONFIGURATION: Final = (
         "Editors write UTF-8. Comments may be in any encoding.",
     ),
     KnownDifference(
-        "Without a zoo.cfg, a tick is 2000 ms. A zoo.cfg without tickTime gives 3000 ms, as in Apache's server.",
+        "Without a zoo.cfg, tickTime defaults to 2000 ms. If there is a zoo.cfg, it defaults to 3000 ms, as in "
+        "Apache's server.",
         "ZooKeeper's sample file and container images use 2000.",
     ),
     KnownDifference(
-        "Without dataDir the data goes into ./data, and a warning says so; Apache's server does not start.",
+        "If dataDir is not set, the server stores its data in ./data, and logs a warning. Apache's server does not "
+        "start.",
         "You can try zkstore without a configuration file.",
     ),
     KnownDifference(
         "jute.maxbuffer, readonlymode.enabled and znode.container.* also work in a zoo.cfg. Apache's server takes "
         "them only as Java options.",
-        "People often write them there.",
+        "People often put these settings into zoo.cfg.",
     ),
     KnownDifference(
-        "Without a zoo.cfg, an image's variables or a server.N line, a server listens on localhost. Apache's listens on"
-        " every interface.",
+        "A server listens only on localhost, unless it is configured by a zoo.cfg, a server.N line, or a container "
+        "image's environment variables. Apache's server listens on every interface.",
         "A new server has no logins or ACLs yet.",
     ),
     KnownDifference(
-        "The HTTP port listens on 127.0.0.1, unless you set admin.serverAddress. Apache's listens on every interface.",
+        "The HTTP port listens on 127.0.0.1, unless you set admin.serverAddress. Apache's HTTP port listens on every "
+        "interface.",
         "The HTTP port reveals sessions and paths.",
     ),
     KnownDifference(
-        "The HTTP port reads and writes znodes as far as their ACLs allow. Callers beyond loopback, behind a proxy "
-        "or of another account must log in for that.",
-        "The web UI and the storage API need znodes.",
+        "You can read and write znodes through the HTTP port, subject to their ACLs. You must log in if you connect "
+        "from another machine, through a proxy, or from another account on the server's machine.",
+        "The web UI and the HTTP API need access to znodes.",
     ),
     KnownDifference(
-        "Without a leader, the admin commands snapshot, restore and shed answer with the status 503.",
-        "With 200, a script would take the error for a backup.",
+        "While there is no leader, the admin commands snapshot, restore and shed answer with the HTTP status 503.",
+        "If the status were 200, a script would save the error message as if it were a backup.",
     ),
     KnownDifference(
-        "Once an ACL protects /, admin commands that show more than statistics need a login. While / is open, they "
-        "need no login, but omit paths below protected znodes. Apache's server requires a login only for snapshot and "
-        "restore.",
-        "Sessions, addresses and names help an attacker.",
+        "Once an ACL protects /, admin commands that show more than statistics need a login. While / is open to "
+        "everybody, they need no login, but omit the paths below protected znodes. Apache's server requires a login "
+        "only for snapshot and restore.",
+        "These commands show sessions, addresses and znode names, which would help an attacker.",
     ),
     KnownDifference(
-        "Unless the caller has access to every znode, the admin commands snapshot, restore and shed_connections need "
-        "the superuser or, with zkstore.closeRoot, a user named in the ACL of /. "
-        "Apache's server accepts any password while / is open.",
-        "A made-up password must not read or overwrite protected znodes.",
+        "The admin commands snapshot, restore and shed_connections are limited to the superuser, and to callers who "
+        "have access to every znode. With zkstore.closeRoot, a user named in the ACL of / may run them too. Apache's "
+        "server accepts any password while / is open.",
+        "Nobody should be able to read or overwrite protected znodes with a made-up password.",
     ),
     KnownDifference(
-        "The admin command restore makes the tree match the snapshot on all servers. Apache's server "
-        "replaces only its own tree, sessions included.",
+        "The admin command restore changes the tree on all servers to match the snapshot. On Apache, it replaces the "
+        "tree and the sessions of only the server that receives it.",
         "All servers of an ensemble must have the same tree.",
     ),
     KnownDifference(
-        "The admin command restore answers a damaged snapshot with 400, and one that is too large with 413.",
+        "The admin command restore answers with the HTTP status 400 if the snapshot is damaged, and 413 if it is too "
+        "large.",
         "These are the caller's errors, and 500 would indicate a server error.",
     ),
     KnownDifference(
-        "The HTTP port uses ssl.keyStore if it is set, and otherwise ssl.quorum.keyStore. Apache's always uses the"
-        " latter.",
+        "The HTTP port uses ssl.keyStore if it is set, and otherwise ssl.quorum.keyStore. Apache's HTTP port always "
+        "uses ssl.quorum.keyStore.",
         "Clients use the HTTP port, so it presents the certificate that clients trust.",
     ),
     KnownDifference(
@@ -265,58 +280,64 @@ CONFIGURATION: Final = (
         "The intent is clear, and the server warns at each start that ACL checks are off.",
     ),
     KnownDifference(
-        "A zoo.cfg may spell a name in another case or with the prefix zookeeper., and true as yes, on or 1. Apache's "
-        "server mostly ignores such a line, so a super user or a four-letter word may be allowed only here.",
-        "The intent is clear. But a name in such a spelling that would switch off ACLs, certificate checks or a "
-        "required login stops the start.",
+        "In a zoo.cfg, setting names are not case-sensitive, and may have the prefix `zookeeper.`. The values yes, on "
+        "and 1 mean true. Apache's server ignores most such lines, so a line that had no effect there may enable a "
+        "superuser or a four-letter word in zkstore.",
+        "The intent is clear. For safety, the server refuses to start if a name that Apache ignores would switch off "
+        "ACLs, certificate checks or a required login.",
     ),
     KnownDifference(
-        "Java options in the server's environment apply even if a script replaces their variable. So do JAVA_OPTS, "
-        "Debian's file environment, and variables that a script does not export.",
-        "Each of ZooKeeper's start scripts reads other variables and files.",
+        "zkstore applies Java options that Apache's server may never have received. These are the options in "
+        "JAVA_OPTS, in Debian's file `environment`, in variables that a script does not export, and in environment "
+        "variables that a script overwrites.",
+        "ZooKeeper's start scripts differ in which variables and files they read.",
     ),
     KnownDifference(
-        "A protection under a condition in java.env applies whether the condition holds or not. If it could admit "
-        "somebody, the server does not start.",
-        "Scripts are read, but never run.",
+        "If java.env sets a protection inside a condition, zkstore applies it whether or not the condition is true. "
+        "If that setting could let more clients in, as skipACL does, the server refuses to start instead.",
+        "zkstore reads scripts, but never runs them, so it cannot evaluate conditions.",
     ),
     KnownDifference(
-        "A protection is not seen if a program prints it or a script computes it, unless its name stands in "
-        "the script or in a file that the script reads.",
-        "Scripts are read, but never run. The server warns if it ignores options that a program prints.",
+        "zkstore misses a protection that a script computes, or takes from a program's output. It notices the "
+        "protection only if the setting's name appears in the script, or in a file that the script reads.",
+        "zkstore reads scripts, but never runs them. The server warns if it ignores options that come from a "
+        "program's output.",
     ),
     KnownDifference(
-        "A custom authProvider class and fips-mode cause only a warning. Custom JAAS modules are not run, and the "
-        "JDK's own file java.security is not read.",
-        "zkstore runs no Java. An ACL entry of an unknown scheme admits nobody.",
+        "A custom authProvider class and the setting fips-mode are ignored with a warning. Custom JAAS modules are "
+        "not run, and the JDK's file java.security is not read.",
+        "zkstore runs no Java. An ACL entry whose scheme zkstore does not know admits nobody.",
     ),
     KnownDifference(
-        "A JAAS section with both Kerberos keys and passwords admits both kinds of users. Apache's server then "
-        "accepts only Kerberos.",
-        "Clients can move from one kind of login to the other.",
+        "If a JAAS section has both Kerberos keys and passwords, clients can log in with either. Apache's server "
+        "accepts only Kerberos in that case.",
+        "Clients can then move gradually from one kind of login to the other.",
     ),
     KnownDifference(
         "TLS 1.2 and 1.3 are both accepted by default. Some of Apache's releases accept only one of them.",
-        "Both are sound, and ssl.enabledProtocols limits them.",
+        "Both versions are secure. To allow only one, set ssl.enabledProtocols.",
     ),
     KnownDifference(
-        "Without a trust store, the HTTPS metrics port asks for no certificate, and the server warns of that.",
-        "There is no authority to check it against.",
+        "If the HTTPS metrics port has no trust store, it does not ask clients for a certificate, and the server logs "
+        "a warning.",
+        "Without a trust store, the server could not verify a certificate.",
     ),
     KnownDifference(
         "autopurge.snapRetainCount may be 1 or 2; Apache's server raises it to 3.",
         "zkstore verifies each snapshot before it relies on it.",
     ),
     KnownDifference(
-        "peerType=observer without server lines is refused. Apache's server runs standalone.",
-        "The server would keep its own data, apart from the ensemble.",
+        "A server with peerType=observer but no server.N lines refuses to start. Apache's server runs standalone.",
+        "A standalone server would have its own data, separate from the ensemble's.",
     ),
     KnownDifference(
-        "Two different lines for one server.N are refused; Apache's server takes the last one.",
-        "It is unclear which line the other servers have.",
+        "A server refuses to start if it has two different lines for the same server.N. Apache's server uses the last "
+        "line.",
+        "It is unclear which of the two lines the other servers use.",
     ),
     KnownDifference(
-        "ZOO_ENABLE_AUTH=yes requires a login. In Bitnami's image it only allows logins, and sets ACLs.",
+        "With ZOO_ENABLE_AUTH=yes, clients must log in. In Bitnami's ZooKeeper image, this variable only makes logins "
+        "possible, and sets ACLs.",
         "The name suggests that a login is required.",
     ),
 )
