@@ -16,8 +16,8 @@ def digest_acl(
 
         await client.create("/plan", acl=digest_acl("alice", "secret") + digest_acl("bob", "other", "r"))
 
-    `perms` has one letter each for create, delete, read, write and admin. `algorithm` is hashlib's name for the hash
-    that the servers use.
+    `perms` lists the permissions by their first letters: create, delete, read, write and admin. `algorithm` is the hash
+    function that the servers use for passwords, under its name in hashlib.
     """
     if not all(isinstance(each, str) for each in (user, password, perms)):
         raise TypeError("digest_acl takes the user, the password and the permissions as str")

@@ -113,10 +113,11 @@ class Operations:
 
             path = await client.create("/jobs/job-", b"resize", sequential=True, makepath=True)
 
-        An `ephemeral` znode is deleted with the session, and a `container` after its last child. One with `ttl_ms` is
-        deleted once it has had no change and no child for that long. `makepath` creates missing parents as persistent
-        znodes. Even with a private `acl`, everybody may list those parents and add children to them, but only users
-        named in `acl` may delete the children.
+        The server deletes an `ephemeral` znode when the session ends, and a `container` after its last child has been
+        deleted. It deletes a znode with `ttl_ms` once the znode has had no change and no child for that long.
+
+        `makepath=True` creates any missing parents as persistent znodes. If `acl` restricts access, everybody may still
+        list the new parents and add children to them. But only users named in `acl` may delete those children.
         """
         kinds = {"ephemeral": ephemeral, "sequential": sequential, "container": container}
         acl = self._acl_of(acl)
@@ -207,7 +208,9 @@ class Operations:
             missing.pop()
 
     async def set(self, path: str, data: bytes | None, *, version: int = -1) -> Stat:
-        """Replace a znode's data if it has `version` (-1: any), and return its new Stat.
+        """Replace a znode's data, and return its new Stat.
+
+        The znode's current version must equal `version`. The default, -1, matches any version.
 
         stat = await client.set("/settings", b"fast", version=stat.version)
         """
@@ -217,14 +220,16 @@ class Operations:
         return (await self._request(Opcode.SET_DATA, request.encode(), path, StatResponse.decode)).stat
 
     async def delete(self, path: str, *, version: int = -1, recursive: bool = False) -> None:
-        """Delete a znode if it has `version` (-1: any). It must have no children, unless `recursive` is set.
+        """Delete a znode. It must have no children, unless `recursive` is set.
+
+        The znode's current version must equal `version`. The default, -1, matches any version.
 
             await client.delete("/jobs", recursive=True)
 
-        On zkstore, a recursive delete is atomic if the combined length of the paths is at most 1 MiB. For larger
+        On zkstore, a recursive delete is atomic if the paths of all deleted znodes add up to at most 1 MiB. For larger
         subtrees, and on Apache ZooKeeper, the client deletes the znodes in steps, children first, so an error can leave
-        part of the subtree. The client also deletes znodes that others create meanwhile, and raises NotEmptyError if
-        they keep creating more.
+        part of the subtree. If other clients create znodes in the subtree meanwhile, those are deleted too. If new
+        znodes keep appearing, the call raises NotEmptyError.
         """
         arguments.version_of(version, path)
         if recursive:
@@ -246,7 +251,9 @@ class Operations:
         return None
 
     async def set_acl(self, path: str, acl: Sequence[Acl], *, version: int = -1) -> Stat:
-        """Replace a znode's ACL, if its `aversion` is `version` (-1: any).
+        """Replace a znode's ACL.
+
+        The ACL's current version, `Stat.aversion`, must equal `version`. The default, -1, matches any version.
 
         await client.set_acl("/settings", OPEN_ACL)
         """
@@ -260,7 +267,7 @@ class Operations:
 
             await client.transaction().delete("/todo/7").create("/done/7").commit()
 
-        With `async with`, the end of the block commits them, unless the body raises.
+        If you use the transaction in `async with`, it is committed at the end of the block, unless the body raises.
         """
         return Transaction(self._sender, self._chroot, self._acl)
 
@@ -330,9 +337,9 @@ class Operations:
             for name, (data, stat) in (await client.children_with_data("/workers")).items():
                 print(name, data)
 
-        zkstore returns them in one reply, as they were at one moment. On Apache ZooKeeper, or if that reply would be
-        too large, each child is read separately, and one that is deleted meanwhile is left out. Raises NoAuthError if
-        you may not read a child.
+        A zkstore server returns all children in one reply, as they were at a single moment. On Apache ZooKeeper, or if
+        that reply would be too large, the client reads each child separately, and omits any child that is deleted
+        meanwhile. Raises NoAuthError if you may not read a child.
         """
         return await self._read_children(path, sorted, watch)
 
@@ -413,10 +420,13 @@ class Operations:
 
             await client.reconfigure(joining="server.4=zk4:2888:3888;2181", leaving="1")
 
-        `joining` is a comma-separated list of server lines, and `leaving` is a comma-separated list of server ids.
-        Alternatively, `members` has all server lines. `from_version` is the version (a zxid) that the configuration
-        must have now, or -1 for any. Raises ReconfigDisabledError if the servers do not allow it, and
-        UnimplementedError on a standalone server.
+        `joining` lists the servers to add, as comma-separated `server.N=...` lines. `leaving` lists the ids of the
+        servers to remove, also separated by commas. Instead of these two, you can pass `members`, with the lines of all
+        servers in the new ensemble.
+
+        The configuration's current version, a zxid, must equal `from_version`. The default, -1, matches any version.
+        Raises ReconfigDisabledError if the servers do not allow reconfiguration, and UnimplementedError on a standalone
+        server.
         """
         body = ReconfigRequest(joining, leaving, members, from_version).encode()
         response = await self._request(Opcode.RECONFIG, body, None, DataResponse.decode)
@@ -430,7 +440,10 @@ class Operations:
         return sorted(self._chroot.to_user(path) for path in response.children if self._chroot.contains(path))
 
     async def descendant_count(self, path: str) -> int:
-        """Return how many znodes are below `path`, at any depth, except those below a znode that you may not read."""
+        """Return how many znodes are below `path`, at any depth.
+
+        The count omits the descendants of any znode that you may not read.
+        """
         request = PathRequest(self._chroot.to_server(path))
         response = await self._request(Opcode.GET_ALL_CHILDREN_NUMBER, request.encode(), path, NumberResponse.decode)
         return response.number
@@ -467,8 +480,8 @@ class Operations:
     async def add_auth(self, scheme: str, credential: bytes | None) -> None:
         """Authenticate on this connection. If the server rejects the credential, the session can no longer be used.
 
-        `credential` is user:password for the schemes digest and sasl, and None for a scheme that needs none, such as
-        x509. With None, sasl uses a Kerberos ticket.
+        For the schemes digest and sasl, `credential` is `b"user:password"`. Pass None for a scheme that needs no
+        credential, such as x509. If you pass None for sasl, the client logs in with a Kerberos ticket.
         """
         arguments.check_identity((scheme, credential))
         if scheme == sasl_login.SCHEME:

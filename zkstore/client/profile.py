@@ -54,7 +54,8 @@ def read_profile(path: str | os.PathLike[str] | None = None) -> dict[str, Any]:
         with connect_blocking(**read_profile("client-shop")) as client:
             data, stat = client.get("/shop")
 
-    `path` is the profile or its folder; by default, the variable ZKSTORE_PROFILE names it. Raises ConfigError.
+    `path` is the profile's file, or the folder that contains it. The default comes from the environment variable
+    ZKSTORE_PROFILE. Raises ConfigError if the profile cannot be read or is invalid.
     """
     path = path or os.environ.get(VARIABLE)
     if not path:

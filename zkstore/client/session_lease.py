@@ -55,7 +55,8 @@ class SessionLease:
 
     Attributes:
         session_id: the session's id.
-        client: operations that are sent only within this session. After it ends, they raise SessionLostError.
+        client: an object with the client's basic methods, such as `create` and `get`, that uses only this session.
+            After the session has ended, these methods raise SessionLostError.
     """
 
     def __init__(
@@ -73,7 +74,10 @@ class SessionLease:
 
     @property
     def is_over(self) -> bool:
-        """Whether the session has ended or is past its deadline. It reads the clock, so it is correct after a pause."""
+        """Whether the session has ended or is past its deadline.
+
+        This checks the clock, so the answer is correct even if the process has just been suspended for a while.
+        """
         return self._life.time_left_s == 0
 
     @property
@@ -82,7 +86,10 @@ class SessionLease:
         return self._session.is_closed
 
     def on_end(self, callback: Callable[[], object]) -> Callable[[], None]:
-        """Call `callback` in the loop when the session ends, or now if it has. Returns a function to undo this."""
+        """Call `callback` in the event loop when the session ends, or at once if it has already ended.
+
+        Returns a function that unregisters the callback.
+        """
         self._session.check_deadline()
         if self._life.failure is not None:
             callback()
@@ -97,11 +104,13 @@ class SessionLease:
         return undo
 
     async def confirm(self) -> None:
-        """Wait until the leader is known to have heard from the session recently. Raises SessionLostError.
+        """Wait for proof that the ensemble's leader has recently heard from this session.
+
+        Raises SessionLostError if the session ends first.
 
         A successful read does not prove that the session is alive, because a server that has lost its leader may still
-        answer reads. This call proves it, but does not make reads current, as `sync` does. It returns at once after a
-        recent write.
+        answer reads. A successful write is proof, so this call returns at once after a recent write. Unlike `sync`, it
+        does not guarantee that later reads see the newest data.
         """
         life = self._life
         while self.is_over or not life.deadline.is_confirmed(life.now()):
@@ -112,11 +121,13 @@ class SessionLease:
 
     @contextmanager
     def relied_on(self) -> Iterator[None]:
-        """Within this block, only requests that the leader has confirmed extend the deadline.
+        """Return a context manager within which only requests that the leader has confirmed extend the deadline.
 
-        Use this block while you hold something like a lock. Outside it, any reply extends the deadline, which is then
-        too late if the server has lost its leader. To get confirmations, the client sends an empty write eight times
-        per timeout, unless you write anyway.
+        Use it while you hold something like a lock. Outside the block, any reply extends the deadline. That is unsafe
+        for a lock: a server that has lost its leader may still reply while the other servers expire your session.
+
+        To get the leader's confirmations, the client sends an empty write eight times per session timeout, unless your
+        own writes already provide them.
         """
         session, deadline = self._session, self._life.deadline
         session.check_deadline()

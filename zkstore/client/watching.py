@@ -13,9 +13,9 @@ class Watch(Mailbox[WatchEvent]):
             data, stat = await client.get("/settings", watch=watch)
             event = await watch.receive()
 
-    You may pass one Watch to any number of reads. It ends with SessionLostError when the session is lost, with
-    WatchOverflowError when 10,000 events are unread, and without an error after `close()`. A persistent
-    watch stays on the server until it is removed or the client closes.
+    You may pass one Watch to any number of reads. The stream raises SessionLostError when the session is lost, and
+    WatchOverflowError when 10,000 events are unread. After `close()`, it ends without an error. A persistent watch
+    stays on the server until it is removed or the client closes.
     """
 
     def put(self, event: WatchEvent) -> None:

@@ -10,13 +10,15 @@ from zkstore.errors import NoNodeError
 
 
 class Chroot:
-    """A new znode `/zkstore-test-ID` on running servers. The end of the `with` block deletes it with all below it.
+    """A temporary znode `/zkstore-test-ID` on servers that are already running, for use as a test's chroot.
+
+    The end of the `with` block deletes the znode and everything below it.
 
         with Chroot("zk1,zk2,zk3") as chroot, Proxy(chroot) as proxy:
             place_order(proxy.address)
 
     A `Proxy` for a chroot reports paths relative to the chroot, and rejects writes outside it. `auth` works as in
-    `connect`. Entering and leaving raise the client's errors.
+    `connect`. Entering and leaving the block can raise the same errors as a client, such as ConnectionLossError.
 
     Attributes:
         address: the connection string for clients, which ends with the chroot.

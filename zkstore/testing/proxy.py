@@ -76,19 +76,23 @@ class Proxy:
             proxy.lose_reply("create", "/orders/*")
             place_order(proxy.address)
 
-    A fault fires once, at the `nth` request from now on that has this `kind` and a path that matches the shell pattern
-    `path`. The end of the block raises FaultNotFiredError if a fault has not fired. The proxy cannot read TLS traffic.
-    It shows /zookeeper/config as empty, so that clients such as Curator learn no address that bypasses it.
+    Methods such as `lose_reply` schedule a fault for one future request. `kind` selects the type of request, and `path`
+    is a shell pattern for its path. The fault fires once, at the `nth` matching request after the call. If a scheduled
+    fault has not fired, the end of the block raises FaultNotFiredError.
+
+    The proxy cannot read TLS traffic. It makes /zookeeper/config appear empty, so that clients such as Curator cannot
+    learn the servers' real addresses and bypass the proxy.
 
     Attributes:
         address: the connection string that leads through the proxy.
         direct: the connection string that bypasses the proxy, for a test's preparations and checks.
-        requests: each `Request` so far, without pings.
-        timeline: the requests, and between them notes of connections, watch events and the steps of faults.
+        requests: a list with a `Request` for each request that has reached the proxy, except pings.
+        timeline: the same requests, mixed in order with notes about connections, watch events and injected faults.
         events: the number of watch events so far.
-        is_down: while you set this, new connections are closed at once.
-        session_timeout_s: the longest timeout that new sessions get once an outage, silence or pause is scheduled. By
-            default, timeouts of up to 5 s are kept, and longer ones become 2 s.
+        is_down: set this to True to have the proxy close every new connection at once.
+        session_timeout_s: a limit on the timeout of new sessions, so that a test need not wait long for an expiry. It
+            applies once you have scheduled the fault OUTAGE, SILENCE, CLIENT_KILLED or CLIENT_PAUSED. By default, a
+            timeout of up to 5 s is not changed, and a longer one is reduced to 2 s.
     """
 
     def __init__(self, target: Server | Ensemble | Chroot | str, *, program: Program | None = None) -> None:
@@ -160,25 +164,30 @@ class Proxy:
     # --- faults at a request ----------------------------------------------------------------------
 
     def lose_request(self, kind: str = "*", path: str = "*", *, nth: int = 1) -> None:
-        """Break the connection before this request reaches the server. The session survives."""
+        """Break the connection before the matching request reaches the server. The session survives."""
         self._schedule(Fault.REQUEST_LOST, kind, path, nth)
 
     def lose_reply(self, kind: str = "*", path: str = "*", *, nth: int = 1) -> None:
-        """Let the server commit this request, and break the connection before the reply. The session survives."""
+        """Break the connection after the matching request is committed, but before the reply. The session survives."""
         self._schedule(Fault.REPLY_LOST, kind, path, nth)
 
     def expire_at(self, kind: str = "*", path: str = "*", *, nth: int = 1, after: bool = False) -> None:
-        """Expire the session before the server sees this request, or `after` its commit. No reply arrives."""
+        """Expire the session just before the matching request reaches the server.
+
+        With `after=True`, expire it just after the request is committed. In both cases, the client gets no reply.
+        """
         self._schedule(Fault.EXPIRED_AFTER if after else Fault.EXPIRED_BEFORE, kind, path, nth)
 
     def crash_at(self, kind: str = "*", path: str = "*", *, nth: int = 1) -> None:
-        """Crash the client's server between this request's commit and its reply, and start it again."""
+        """Crash the client's server after it commits the matching request and before it replies. Then restart it."""
         self._schedule(Fault.SERVER_CRASH, kind, path, nth)
 
     def inject(self, fault: Fault | str, point: str, *, is_required: bool = True) -> None:
-        """Schedule a fault by its name in a sweep's report: `proxy.inject("reply-lost", "set /visits #1")`.
+        """Schedule a fault, using the names that a report of `zkstore sweep` gives to the fault and the request.
 
-        With `is_required=False`, the fault need not fire, and does not count as pending.
+        For example, `proxy.inject("reply-lost", "set /visits #1")` loses the reply to the first set of /visits.
+
+        With `is_required=False`, it is no error if the fault never fires, and `pending` does not list it.
         """
         # A point names a request: "set /visits #1" is the first set of that path. RANDOM in it matches any znode name.
         pattern = ""
@@ -199,11 +208,11 @@ class Proxy:
 
     @property
     def is_healed(self) -> bool:
-        """Whether the faults that have fired are over, and each session that they cut off is back or has timed out."""
+        """Whether all faults that have fired are over, and each affected session has reconnected or timed out."""
         return not self._injector.unhealed
 
     def wait_until_healed(self) -> None:
-        """Wait for `is_healed`. Call it before you check that a program has recovered by itself."""
+        """Wait until `is_healed` is true. Call this before you check that a program has recovered by itself."""
         while not self.is_healed:
             time.sleep(_POLL_S)
 
@@ -261,7 +270,11 @@ class Proxy:
                 relay.cut()
 
     def expire(self, session_id: SessionOrClient | None = None) -> None:
-        """Expire one session, by its id or its client, or all that have used the proxy. Raises KeyError for none."""
+        """Expire the session with this id, or the session of this client.
+
+        Without an argument, expire all sessions that have used the proxy. Raises KeyError if no matching session has
+        used the proxy.
+        """
         if session_id is not None:
             session_id = session_id_of(session_id)
         with self._injector.lock:

@@ -99,16 +99,18 @@ class Request:
 
     Attributes:
         kind: create, delete, set, get, exists, children, multi, sync and so on.
-        paths: its path, or those of a multi. If the proxy's target is a `Chroot`, they are relative to it. Otherwise,
-            they are the server's full paths, including any chroot of the client.
-        point: its name in a sweep, such as `create /jobs/job-* #2` for the second such request.
-        code: the error code of the server's reply, which is 0 for success; None without a reply.
+        paths: the request's path, or all paths of a multi. If the proxy is in front of a `Chroot`, the paths are
+            relative to that chroot. Otherwise they are absolute, and include any chroot of the client.
+        point: the name that `zkstore sweep` gives to the request. For example, `create /jobs/job-* #2` is the second
+            create of a path that matches this pattern.
+        code: the error code in the server's reply. It is 0 for success, and None if there was no reply.
         fault: the fault that was injected here, if any.
         client: A for the first client that has connected, B for the second, and so on.
         created: the znodes that it has created, each with a `path`.
         deleted: the paths that it has deleted.
-        relies_on_session: whether it created an ephemeral znode, set a watch, or listed the children of a znode under
-            which its session has created an ephemeral znode. A lock lists those children to learn that it is held.
+        relies_on_session: whether the request's outcome is valid only while the session lasts. That is the case if the
+            request created an ephemeral znode or set a watch. It is also the case if it listed the children of a znode
+            under which the same session has created an ephemeral znode, as a lock does to find out who holds it.
     """
 
     session_id: int

@@ -45,8 +45,9 @@ class Barrier(RecipeBase):
         await migrate()
         await barrier.lift()
 
-    It stays set if the client that set it dies. kazoo's Barrier and Curator's DistributedBarrier may share its path.
-    `set` and `lift` raise ConnectionLossError if the session ends before their reply arrives.
+    The barrier remains set if the client that set it dies. It is compatible with kazoo's Barrier and Curator's
+    DistributedBarrier on the same path. `set` and `lift` raise ConnectionLossError if the session ends before their
+    reply arrives.
     """
 
     def __init__(self, client: RecipeClient, path: str, *, acl: tuple[Acl, ...] = OPEN_ACL) -> None:
@@ -78,11 +79,14 @@ class Barrier(RecipeBase):
         return await self._write_once(self._parent, write)
 
     async def wait(self, *, timeout_ms: float | None = None) -> None:
-        """Return once the barrier is lifted, or has been at any time since the call. The wait survives lost sessions.
+        """Wait until the barrier is lifted.
+
+        The call returns even if the barrier was lifted only briefly and then set again. If the session is lost, the
+        wait continues in a new session.
 
             await client.barrier("/migration").wait()
 
-        Raises TimeoutError after `timeout_ms`; 0 checks once.
+        Raises TimeoutError after `timeout_ms`. With 0, the call checks the barrier once and does not wait.
         """
         limit_s = seconds_of(timeout_ms)
         czxid = None
@@ -118,11 +122,14 @@ class DoubleBarrier(AsyncOnly, RecipeBase):
         async with client.double_barrier("/steps", 3):
             await compute_my_part()
 
-    The block calls `enter` and `leave`. The first `count` members form a round, and later ones form the next. If a
-    member of a round dies, raises or is cancelled, `leave` raises BarrierBrokenError in the others. If a member drops
-    out before its round is full, a warning is logged and the others wait for a replacement. `timeout_ms` limits each of
-    the two waits. One object is one member, and can be reused. kazoo's and Curator's double barriers need separate
-    paths. `cleanup` works as for `Lock`.
+    The block calls `enter` at its start and `leave` at its end. `timeout_ms` limits each of these two waits. The first
+    `count` members to arrive form a round, and members that arrive later form the next round.
+
+    If a member of a round dies, raises or is cancelled, `leave` raises BarrierBrokenError in the other members. If a
+    member drops out before its round is full, a warning is logged, and the other members wait for a replacement.
+
+    Each DoubleBarrier object represents one member, and can be reused for later rounds. `cleanup` works as for `Lock`.
+    The double barriers of kazoo and Curator are not compatible with this one, so give them different paths.
     """
 
     def __init__(
@@ -190,7 +197,7 @@ class DoubleBarrier(AsyncOnly, RecipeBase):
             await self.abandon()
 
     async def abandon(self) -> None:
-        """Leave without finishing. The other members of the round get BarrierBrokenError."""
+        """Drop out of the round without waiting. The other members of the round get BarrierBrokenError."""
         member = self._member
         self._member = None
         self._is_in_use = False

@@ -32,7 +32,7 @@ class Contender(NamedTuple):
             print(contender.name, "holds" if contender.is_holder else "waits")
 
     Attributes:
-        name: the `name` that it gave, or the identifier of a kazoo lock.
+        name: the `name` that the contender passed to the lock. For a kazoo lock, this is its `identifier`.
         fence: its fencing token (see `Held`), which is assigned when it starts to wait.
         path: its znode. If you delete this znode, the contender loses the lock.
     """

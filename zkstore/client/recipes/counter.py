@@ -28,7 +28,7 @@ class Counter(RecipeBase):
 
         number = await client.counter("/invoices/last").add(1)
 
-    It starts at 0. kazoo's Counter may share its path.
+    The counter starts at 0. It is compatible with kazoo's Counter on the same path.
     """
 
     async def get(self) -> int:
@@ -49,9 +49,13 @@ class Counter(RecipeBase):
 
             left = await client.counter("/seats").add(-1)
 
-        A lost connection is handled safely. If the session ends or the counter is deleted before the reply arrives,
-        ConnectionLossError is raised, and the amount was added once or not at all. The same holds if you cancel the
-        call. Without permission to create and delete below the counter, a lost connection can raise that error too.
+        If the connection breaks, the client finds out whether the amount was added, and tries again only if it was not.
+        It cannot find that out if the session ends or the counter is deleted before the reply arrives. The call then
+        raises ConnectionLossError, and the amount was added either once or not at all. The outcome is also unknown if
+        you cancel the call.
+
+        The client needs permission to create and delete children of the counter's znode. Without that permission, any
+        broken connection can raise ConnectionLossError.
         """
         if not isinstance(amount, int) or isinstance(amount, bool):
             raise TypeError(f"amount is a whole number, not {amount!r}")

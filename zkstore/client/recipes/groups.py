@@ -45,7 +45,8 @@ class MemberChange[T](NamedTuple):
     """A member joined (CREATED), changed its data (CHANGED) or left (DELETED).
 
     Attributes:
-        value: the member's data or `Instance`; for DELETED, the last one.
+        value: the member's data in a group, or its `Instance` in a service. For DELETED, this is the value that the
+            member had before it left.
         is_initial: whether it was already a member when you called `changes()`.
 
     Example:
@@ -113,7 +114,10 @@ class Members[T](AsyncOnly, LiveMapping[T]):
 
     @property
     def is_behind(self) -> bool:
-        """Whether the mapping may be out of date. It keeps its members while the path is unreachable or unreadable."""
+        """Whether the mapping may be out of date.
+
+        While the client is disconnected or may not read the path, the mapping shows the last known members.
+        """
         return self._mirror.is_behind
 
     def changes(self) -> MemberChanges[T]:
@@ -187,8 +191,8 @@ class MemberChanges[T]:
 class Group(Members[bytes]):
     """A live mapping from the names of a group's members to their data. `Client.group` creates it.
 
-    Every ephemeral child of the path is a member, whichever client created it. The mapping survives lost sessions, and
-    the path need not exist.
+    Every ephemeral child of the path is a member, whichever client created it. The client keeps the mapping up to date
+    even after a lost session. The path need not exist.
 
     Example:
         async with client.group("/workers") as workers, workers.join(b"idle", name="w1"):
@@ -212,9 +216,11 @@ class Group(Members[bytes]):
         acl: Sequence[Acl] | None = None,
         cleanup: bool = False,
     ) -> Registration:
-        """Be a member for the duration of an `async with` block; see `Registration`. The group need not be open.
+        """Join the group for the duration of an `async with` block; see `Registration`.
 
-        Without a `name` you get a sequential one, which changes with each session.
+        You can join without entering the block of the group itself.
+
+        Without `name`, your znode gets a name with a sequence number, which changes with each new session.
 
         Example:
             async with client.group("/workers").join(b"idle") as member:
@@ -236,8 +242,9 @@ def _checked_name(name: str) -> str:
 class LiveService(Members[Instance]):
     """A live mapping from znode names to the instances of a service. `Client.discover` creates it.
 
-    It reads any mix of [these formats](keep-copies-current.md#formats-of-services), and skips any other child with a
-    warning. With `alive_only` it omits instances whose status is not ALIVE.
+    Each child of the path may be in any of [these formats](keep-copies-current.md#formats-of-services). A child in
+    another format is skipped with a warning. With `alive_only=True`, the mapping omits instances whose status is not
+    ALIVE.
 
     Example:
         async with client.discover("/services/api") as api:
@@ -296,7 +303,8 @@ class _ServiceEntry(_Membership):
 class Announcement(AsyncOnly):
     """One instance of a service, announced while you are in the block. `Client.announce` creates it.
 
-    It is maintained like a `Registration`, in one of [these formats](keep-copies-current.md#formats-of-services).
+    The instance is stored as an ephemeral znode, which the client maintains as it does for a `Registration`. The
+    znode's data has one of [these formats](keep-copies-current.md#formats-of-services).
 
     Example:
         async with client.announce("/services/api", "10.0.0.7", 8080, endpoints={"admin": 9990}) as announcement:
@@ -339,17 +347,17 @@ class Announcement(AsyncOnly):
 
     @property
     def path(self) -> str:
-        """The path of its latest znode."""
+        """The path of the znode that the announcement has created most recently."""
         return self._entry.path
 
     @property
     def instance(self) -> Instance:
-        """The instance as other clients discover it."""
+        """The `Instance` that other clients see when they discover the service."""
         return read_instance(self.path.rpartition("/")[2], self._entry.data)
 
     @property
     def is_registered(self) -> bool:
-        """Whether its znode exists now, as far as the client knows."""
+        """Whether the announcement's znode exists now, as far as the client knows."""
         return self._entry.is_registered
 
     async def update(
@@ -359,10 +367,12 @@ class Announcement(AsyncOnly):
         metadata: Mapping[str, Any] | None = None,
         status: str | None = None,
     ) -> None:
-        """Replace the given fields, and wait until that is announced. Any status but ALIVE means unavailable.
+        """Replace the given fields of the instance, and wait until the change is stored.
+
+        Any `status` other than ALIVE marks the instance as unavailable.
 
         The formats `serverset` and `nerve` use a sequential znode. An update replaces that znode with a new one in one
-        transaction, because Finagle reads each znode only once.
+        transaction, because clients that use the Finagle library read each znode only once.
 
         Example:
             await announcement.update(metadata={"version": "2"})

@@ -35,8 +35,9 @@ class Held:
     Attributes:
         path: the path of the lock.
         znode: the path of this holder's znode.
-        fence: a fencing token, larger than that of every earlier contender. A storage system that rejects fences below
-            the largest it has seen is safe from a former holder. Readers and semaphore holders overlap, so their fences
+        fence: a fencing token, which is a number larger than that of every earlier contender. Send it with each write
+            to an external storage system. If that system rejects any token below the largest that it has seen, a former
+            holder cannot overwrite your data. A read lock or a semaphore has several holders at once, so their tokens
             may arrive in any order.
     """
 
@@ -68,9 +69,12 @@ class Held:
 
     @property
     def is_lost(self) -> bool:
-        """Whether the lock was lost before you released it. It reads the clock, so it is correct even after a pause.
+        """Whether the lock was lost before you released it.
 
-        It is also true once the block has ended while one of its jobs still runs in a thread, which should then return.
+        This checks the clock, so the answer is correct even if the process has just been suspended for a while.
+
+        The value is also true if the lock's block has ended while a job that it gave to a thread is still running. That
+        tells the job to return.
         """
         return self._was_lost or self._is_outlived
 
@@ -82,7 +86,7 @@ class Held:
 
     @property
     def time_left_s(self) -> float:
-        """How long the lock stays yours if no server answers again; 0 once it is lost or released."""
+        """How many seconds you would still hold the lock if no server answered again. 0 after a loss or a release."""
         return 0.0 if self.is_lost or self._is_released else self._lease.time_left_s
 
     def check(self) -> None:
@@ -92,7 +96,7 @@ class Held:
                 held.check()
                 process(row)
 
-        Call it during long work that has no `await`, where a cancellation cannot reach you.
+        Call this regularly during long work that has no `await`, because such code cannot be cancelled.
         """
         if self._was_lost:
             self._body.note_error()
@@ -101,7 +105,7 @@ class Held:
             raise LockLostError(f"the lock {self.path} was released; use `held` only inside its block")
 
     async def wait_lost(self, timeout_ms: float | None = None) -> bool:
-        """Wait until the lock is lost or released, and return True; return False after `timeout_ms`.
+        """Wait until the lock is lost or released, and return True. Return False if `timeout_ms` passes first.
 
         held = await lock.acquire()
         while not await held.wait_lost(60_000):
@@ -117,7 +121,7 @@ class Held:
             if await held.waiting():
                 return  # release the lock
 
-        They are in the order in which they will get it.
+        The list is in the order in which the contenders will get the lock.
         """
         self.check()
         try:
@@ -227,16 +231,20 @@ class GuardedTransaction(Transaction):
         return self
 
     async def commit(self) -> list[str | Stat | None]:
-        """Apply all writes or none, and return one result per write. After a success the transaction is empty again.
+        """Apply all writes or none, and return one result per write.
+
+        After a successful commit, the transaction contains no writes, and you can add new ones.
 
         Raises LockLostError if the lock is lost, or the RequestError of a write that failed. In both cases nothing was
         written.
 
-        After a lost reply, the client finds out whether the transaction was committed, and sends it again if not. If it
-        was committed, the client reads the results from the tree. The result of a set is None if the znode has changed
-        again, and that of a sequential create is None if the znode is already deleted. Raises ConnectionLossError if
-        the lock is lost before the client learns the outcome. Then the transaction may have been committed, but only
-        while the lock was held.
+        If the reply is lost, the client finds out whether the transaction was committed, and sends it again if it was
+        not. If it was committed, the client reconstructs the results by reading the znodes. The result of a `set` is
+        then None if the znode has changed again since. The result of a sequential `create` is None if the znode has
+        been deleted since.
+
+        Raises ConnectionLossError if the lock is lost before the client learns the outcome. The transaction may or may
+        not have been committed. If it was, you still held the lock at that time.
         """
         return await super().commit()
 

@@ -56,15 +56,21 @@ class Lock(AsyncOnly, RecipeBase):
         async with client.lock("/locks/report", name="worker 1", timeout_ms=5000) as held:
             await storage.write(row, fence=held.fence)
 
-    Entering waits for your turn, across lost connections and sessions. It raises LockTimeoutError after `timeout_ms`;
-    0 tries once. If the lock is lost, the body is cancelled and the block raises LockLostError. Under asyncio, clean-up
-    code can still await, but a body that has not ended after 2 s is cancelled again. Any number of tasks may use one
-    object, and each waits for its own turn. The lock is not reentrant. It also has `acquire` and `release`, and can
-    decorate async functions.
+    Entering the block waits for your turn, and keeps waiting after a lost connection or session. It raises
+    LockTimeoutError after `timeout_ms`. With 0, the client tries once and does not wait.
 
-    `name` tells others who you are. `acl` applies to your znode, and to `path` if that has to be created. The lock
-    excludes kazoo's Lock, WriteLock and ReadLock on the same path. With `naming="curator"` it excludes Curator's
-    InterProcessMutex instead; kazoo and Curator ignore each other's znodes.
+    If the lock is lost, the body is cancelled and the block raises LockLostError. Under asyncio, the body's clean-up
+    code can still await. If the body has not ended 2 s later, it is cancelled again.
+
+    Any number of tasks may share one Lock object, and each waits for its own turn. The lock is not reentrant. Instead
+    of a block, you can call `acquire` and `release`, or use the lock as a decorator of an async function.
+
+    `name` identifies you to other clients, in `contenders()`. `acl` applies to the znode that the lock creates for you,
+    and to `path` if `path` has to be created.
+
+    The lock is compatible with kazoo's Lock, WriteLock and ReadLock on the same path. With `naming="curator"`, it is
+    compatible with Curator's InterProcessMutex instead. Do not use kazoo and Curator on one path, because they ignore
+    each other's znodes.
 
     With `cleanup`, a missing `path` and its missing parents are created as containers. The server deletes those, with
     any data in them, some time after their last child is gone.
@@ -121,7 +127,7 @@ class Lock(AsyncOnly, RecipeBase):
 
     @counts_for_caller
     async def acquire(self, blocking: bool = True, *, timeout_ms: float | None = None) -> Held | None:
-        """Take the lock until `release`, for code that does not fit into one block.
+        """Take the lock, and hold it until you call `release`. Use this if your code does not fit into one block.
 
             held = await lock.acquire(timeout_ms=5000)
             try:
@@ -129,9 +135,9 @@ class Lock(AsyncOnly, RecipeBase):
             finally:
                 await lock.release()
 
-        Raises LockTimeoutError after `timeout_ms`, which defaults to the lock's. With `blocking=False` it tries once,
-        and returns None if the lock is taken. Losing the lock does not cancel your code, so call `held.check()` or
-        `held.wait_lost()`.
+        Raises LockTimeoutError after `timeout_ms`, which defaults to the lock's own `timeout_ms`. With
+        `blocking=False`, the call tries once, and returns None if the lock is taken. Losing the lock does not cancel
+        your code, so call `held.check()` or `held.wait_lost()`.
         """
         limit_ms = self._limit_ms(blocking, timeout_ms)
         try:
@@ -146,8 +152,9 @@ class Lock(AsyncOnly, RecipeBase):
     async def release(self) -> None:
         """Release the lock that `acquire` took, from any task. Raises LockLostError if it was lost meanwhile.
 
-        It cannot know whether your work succeeded, so it does not commit pending writes of `held.transaction()`. If
-        there are any, it raises RuntimeError after the release, unless another exception is under way.
+        `release` cannot know whether your work succeeded, so it does not commit the writes that you added to
+        `held.transaction()`. If any are uncommitted, it releases the lock and raises RuntimeError, unless another
+        exception is already propagating.
         """
         await self._pop_turn(self._acquired).__aexit__(None, None, None)
 
@@ -165,12 +172,12 @@ class Lock(AsyncOnly, RecipeBase):
         return locked
 
     def held_by(self, owner: Hashable) -> AbstractAsyncContextManager[Held]:
-        """Like `async with lock`, but for an owner other than the current task.
+        """Like `async with lock`, but the lock belongs to `owner`, such as a request id, instead of the current task.
 
             async with lock.held_by(request_id) as held:
                 await handle(request, held)
 
-        The owner is only used to detect an attempt to take the same lock again.
+        The client uses `owner` only to detect that an owner tries to take a lock that it already holds.
         """
         return self._turn(owner, self.timeout_ms, cancels=True, commits=True)
 
@@ -328,13 +335,15 @@ class Lock(AsyncOnly, RecipeBase):
 
 
 class ReadLock(Lock):
-    """A lock that readers share while no writer holds it or is ahead of them. `Client.read_lock` creates it.
+    """A lock that many readers can hold at once. `Client.read_lock` creates it.
+
+    A reader waits while a writer holds the lock, or has been waiting for it longer than the reader.
 
         async with client.read_lock("/locks/catalog"):
             rows = await storage.read()
 
     The writers are `Client.write_lock` and `Client.lock` on the same path, and kazoo's WriteLock. kazoo's plain Lock
-    ignores readers. Everything else works as for `Lock`.
+    does not wait for readers. Everything else works as for `Lock`.
     """
 
     _kind = "read"
@@ -346,8 +355,9 @@ class Semaphore(Lock):
         async with client.semaphore("/limits/downloads", 3):
             await download(url)
 
-    Entering raises ConfigError while others use the path with a different number of leases. Everything else works as
-    for `Lock`, but kazoo's and Curator's semaphores need separate paths.
+    Entering the block raises ConfigError if other clients are using the same path with a different value of `leases`.
+    The semaphores of kazoo and Curator are not compatible with this one, so give them different paths. Everything else
+    works as for `Lock`.
     """
 
     _kind = "lease"
@@ -381,7 +391,7 @@ class Election(Lock):
         async with client.election("/leaders/nightly", name="worker 1") as held:
             await run_nightly_jobs(held)
 
-    kazoo's Election may share its path.
+    The election is compatible with kazoo's Election on the same path.
     """
 
     async def leader(self) -> Contender | None:
@@ -392,7 +402,9 @@ class Election(Lock):
         return next(iter(await self.contenders()), None)
 
     async def run[T](self, function: Callable[[Held], Awaitable[T]]) -> T:
-        """Call `function(held)` each time you become the leader, until it returns or raises. Returns its result.
+        """Call `function(held)` each time you become the leader.
+
+        When `function` returns or raises, `run` ends with the same result or exception.
 
         If you lose the leadership, the call is cancelled and you rejoin the election.
 

@@ -66,16 +66,21 @@ _log = logging.getLogger("zkstore.client.mirror")
 class Mirror(AsyncOnly, LiveMapping[Znode]):
     """A live, in-memory copy of the znodes at and below one path, keyed by their full paths.
 
-    Between two `await`s the mapping is a consistent view of the subtree at `zxid`. It goes back in time only if the
-    servers' data is wiped or restored. It survives lost connections and sessions, and its path need not exist. It omits
-    znodes that you may not read, and everything below them.
+    The mapping is a consistent view of the subtree at the mirror's `zxid`, and changes only while your code is at an
+    `await`. It returns to an older state only if the servers' data is wiped or restored. The client keeps the mirror up
+    to date even after lost connections and sessions. The path need not exist. The mirror omits znodes that you may not
+    read, and everything below them.
 
-    Entering waits for the first copy, and raises NoAuthError if you may not read the path itself. A client with
-    `wait=False` does not wait for an unreachable server: the mirror is then empty, and `is_behind` is true, until a
-    server answers. The counts in `/zookeeper/quota` change without a txn, so a mirror does not follow them.
+    Entering the block waits until the subtree is loaded, and raises NoAuthError if you may not read the path itself. If
+    the client has `wait=False` and no server is reachable, entering does not wait. The mirror is then empty, and
+    `is_behind` is true, until a server answers.
 
-    A zkstore server sends every change, including those made while the client was disconnected. With other servers the
-    mirror reads again after each watch event, and may miss versions: see `is_exact` and `is_of_one_moment`.
+    A mirror does not see changes of the usage counts in `/zookeeper/quota`, because the servers update those without a
+    transaction.
+
+    A zkstore server sends every change, including those made while the client was disconnected. With other servers,
+    such as Apache ZooKeeper, the mirror rereads znodes after each watch event, and may miss intermediate values. See
+    `is_exact` and `is_of_one_moment`.
 
     Example:
         async with client.mirror("/services") as services:
@@ -138,7 +143,7 @@ class Mirror(AsyncOnly, LiveMapping[Znode]):
 
     @property
     def zxid(self) -> int:
-        """The zxid that the mapping reflects; -1 before the first copy.
+        """The zxid up to which the mapping includes all changes, or -1 until the subtree is first loaded.
 
         Example:
             has_my_write = mirror.zxid >= stat.mzxid
@@ -160,7 +165,9 @@ class Mirror(AsyncOnly, LiveMapping[Znode]):
 
     @property
     def is_exact(self) -> bool:
-        """Whether the mirror has seen every change since you entered it. False once it has had to reread and compare.
+        """Whether the mirror has seen every change since you entered its block.
+
+        This becomes false once the mirror has had to reread znodes to find out what changed.
 
         Example:
             if not mirror.is_exact:
@@ -170,10 +177,10 @@ class Mirror(AsyncOnly, LiveMapping[Znode]):
 
     @property
     def is_of_one_moment(self) -> bool:
-        """Whether the mapping is a consistent view at `zxid`, which it always is with zkstore's servers.
+        """Whether the mapping shows all znodes as they were at the same moment, the mirror's `zxid`.
 
-        With other servers it is false while the subtree changes faster than the mirror can read it. Each znode is then
-        as of `zxid` or later.
+        With zkstore's servers, this is always true. With other servers, it is false while the subtree changes faster
+        than the mirror can read it. Some znodes may then be newer than `zxid`, but none is older.
 
         Example:
             if accounts.is_of_one_moment:
@@ -186,12 +193,14 @@ class Mirror(AsyncOnly, LiveMapping[Znode]):
     def changes(self) -> Changes:
         """Iterate over the current znodes, parents first, and then over each change, once and in order.
 
-        Each call returns an independent iterator, which ends when the mirror is closed. A change is a create, a set or
-        a delete; a new ACL or child only updates the Stat in the mapping. The mapping may already include changes that
-        the iterator has not yielded yet.
+        Each call returns an independent iterator, which ends when the mirror is closed. The iterator reports a znode
+        when it is created, set or deleted. If a znode only gets a new child, or a new ACL that still lets you read it,
+        no change is reported for that znode. Its Stat in the mapping is updated nevertheless. The mapping may already
+        include changes that the iterator has not yielded yet.
 
-        The mirror pauses while an iterator has 4 MiB of unread changes. During a call of `sync`, the mirror cannot
-        pause, so an iterator that falls 64 MiB behind raises MirrorOverflowError.
+        The mirror stops updating while any iterator has 4 MiB of unread changes. During a call of `sync`, the mirror
+        has to keep updating, so more changes can pile up. An iterator with 64 MiB of unread changes raises
+        MirrorOverflowError.
 
         Example:
             async for change in mirror.changes():
@@ -203,13 +212,15 @@ class Mirror(AsyncOnly, LiveMapping[Znode]):
         return reader
 
     def snapshots(self) -> MirrorSnapshots:
-        """Iterate over consistent views of the subtree: the current one, and then the newest whenever it differs.
+        """Yield a consistent view of the subtree now, and a new view whenever the subtree has changed.
 
-        A slow reader skips views, and never pauses the mirror. A new Stat counts as a difference. The iterator waits
-        for the first copy, and ends when the mirror is closed.
+        If you read slowly, the iterator skips to the newest view, so it never pauses the mirror. A change of a znode's
+        Stat alone also produces a new view. The iterator waits until the subtree is first loaded, and ends when the
+        mirror is closed.
 
-        With other servers than zkstore's, a view comes only when the mirror can keep up with the writes. From this call
-        on, the mirror asks for the Stat of every znode after each change, since no event reports an unreadable one.
+        With servers other than zkstore's, the iterator yields a view only when the mirror can keep up with the writes.
+        Those servers send no events for znodes that you may not read. To detect such znodes, the mirror requests the
+        Stat of every znode after each change, once you have called this method.
 
         Example:
             async for snapshot in mirror.snapshots():
@@ -221,9 +232,10 @@ class Mirror(AsyncOnly, LiveMapping[Znode]):
         return MirrorSnapshots(self)
 
     async def unreadable(self) -> list[str]:
-        """Return the sorted paths that the mapping omits because you may not read them, without their descendants.
+        """Return the sorted paths of the znodes that the mirror omits because you may not read them.
 
-        This asks the server about the children that the mapping lacks, and may raise ConnectionLossError.
+        The descendants of those znodes are not listed. The call sends requests to the server, and so may raise
+        ConnectionLossError.
 
         Example:
             for path in await mirror.unreadable():
@@ -254,7 +266,7 @@ class Mirror(AsyncOnly, LiveMapping[Znode]):
     async def sync(self) -> None:
         """Wait until the mapping has everything that was committed before this call, across reconnects if necessary.
 
-        With other servers than zkstore's, this asks for the Stat of every znode, to find changes that fired no event.
+        With servers other than zkstore's, this requests the Stat of every znode, to find changes that fired no event.
 
         Example:
             await client.set("/config/limit", b"5")
@@ -422,7 +434,10 @@ class Mirror(AsyncOnly, LiveMapping[Znode]):
 
 
 class Changes:
-    """An iterator over a mirror's changes; see `Mirror.changes`. Drop or close it when you stop reading.
+    """An iterator over a mirror's changes; see `Mirror.changes`.
+
+    When you stop reading, close the iterator or drop all references to it. Otherwise its unread changes eventually
+    pause the mirror.
 
     Example:
         changes = mirror.changes()

@@ -73,7 +73,8 @@ class Partitioner(RecipeBase):
         await client.partitioner("/shards", 16).run(consume)
 
     `partitions` is a list of strings or integers, or a number n for `range(n)`. All members must give the same
-    partitions, in any order. `name` tells others who you are. kazoo's SetPartitioner needs a separate path.
+    partitions, in any order. `name` identifies you to other clients. kazoo's SetPartitioner is not compatible with this
+    partitioner, so give it a different path.
     """
 
     def __init__(
@@ -112,14 +113,20 @@ class Partitioner(RecipeBase):
         return Election(self._client, path, name=self.name, acl=self._acl)
 
     async def run(self, function: Work) -> NoReturn:
-        """Be a member until you are cancelled, and run `function(partition, held)` for each partition that you hold.
+        """Join as a member, and run `function(partition, held)` for each partition that is assigned to you.
+
+        You remain a member until `run` is cancelled.
 
             await client.partitioner("/shards", ["eu", "us", "asia"]).run(consume)
 
-        Each call runs in its own task. It is cancelled when its partition is reassigned, and the next member gets the
-        partition once the call has ended, and its jobs in threads have returned. It is also cancelled when the
-        session is lost; then you join again, and only `held.fence` protects the next member. If a call returns, you
-        keep its partition. If one raises, the others are cancelled and `run` raises that error.
+        Each call of `function` runs in its own task:
+
+        - If its partition is reassigned, the call is cancelled. The next member gets the partition only after the call
+          has ended, and the jobs that it gave to threads have returned.
+        - If the session is lost, the call is cancelled, and you join again. The next member may start before your call
+          has ended, so use `held.fence` to keep late writes from doing harm.
+        - If the call returns, you keep its partition.
+        - If the call raises an exception, all other calls are cancelled, and `run` raises that exception.
         """
         if not callable(function):
             raise TypeError(f"give run() an async function that takes a partition and `held`, not {function!r}")

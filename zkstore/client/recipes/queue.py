@@ -67,14 +67,14 @@ class _IdAndData(NamedTuple):
 
 
 class DeadItem(_IdAndData):
-    """An item that has used up its tries.
+    """A queue item that was taken `tries_max` times without being finished, and is no longer delivered.
 
         for dead in await queue.dead():
             print(dead.id, dead.data, dead.error)
 
     Attributes:
-        error: why its last try failed, such as `ValueError: not a number`. It is not part of the tuple, which unpacks
-            as id and data. It is empty if the consumer recorded no reason.
+        error: why its last try failed, such as `ValueError: not a number`. The text is empty if the consumer recorded
+            no reason. Unpacking a DeadItem gives only `id` and `data`, without `error`.
     """
 
     error: str = ""
@@ -112,7 +112,8 @@ class QueueItem(Held):
         async with queue.take() as item:
             item.transaction().create(f"/results/{item.id}", resize(item.data))
 
-    Writes of `transaction()` that you do not commit yourself are committed in the transaction that finishes the item.
+    If you add writes to `item.transaction()` and do not commit them, they are committed when the block ends. The same
+    transaction removes the item from the queue.
 
     Attributes:
         id: its name in the queue, which is the same in each try.
@@ -132,7 +133,9 @@ class QueueItem(Held):
         self._requeue_ms: float | None = None
 
     def requeue(self, *, delay_ms: float | None = None) -> None:
-        """Return the item to the queue when the block ends, however it ends, without using up a try.
+        """Have the item returned to the queue when the block ends, with or without an exception.
+
+        This try does not count towards `tries_max`.
 
             async with queue.take() as item:
                 if not database.is_up:
@@ -172,9 +175,14 @@ class Queue(QueueBase):
         async with queue.take() as item:
             await work(item.data)
 
-    If a body raises, its item is delayed for `retry_delay_ms` while others go first. The delay doubles with each try,
-    up to `retry_delay_ms_max`. An item that was taken `tries_max` times without being finished moves to the dead items;
-    None sets no limit. Each consumer applies its own limits. `acl` applies to all znodes that the queue creates.
+    If the block of `take` raises an exception, its item is delivered again after `retry_delay_ms`. Other items are
+    delivered meanwhile. The delay doubles with each try, up to `retry_delay_ms_max`.
+
+    An item that was taken `tries_max` times without being finished is no longer delivered, and appears in `dead()`.
+    With `tries_max=None`, there is no limit. The delays and the limit are not stored in the queue, so each consumer
+    uses the values that it was given.
+
+    `acl` applies to all znodes that the queue creates.
     """
 
     def __init__(
@@ -204,9 +212,13 @@ class Queue(QueueBase):
     async def put(self, data: bytes) -> None:
         """Append an item, exactly once.
 
-        A lost connection is handled safely. If the session ends or the queue is deleted before the reply arrives,
-        ConnectionLossError is raised, and the item was added once or not at all. The same holds if you cancel the call.
-        A full server or quota raises SystemFailureError or QuotaExceededError, and the item was not added.
+        If the connection breaks, the client finds out whether the item was added, and tries again only if it was not.
+        It cannot find that out if the session ends or the queue is deleted before the reply arrives. The call then
+        raises ConnectionLossError, and the item was added either once or not at all. The outcome is also unknown if you
+        cancel the call.
+
+        Raises SystemFailureError if the server is full, and QuotaExceededError if the item would exceed a quota. In
+        both cases the item was not added.
         """
         data = arguments.data_of(data) or b""
         if len(data) > _DATA_BYTES_MAX:
@@ -238,14 +250,20 @@ class Queue(QueueBase):
             await commit()
 
     def take(self, *, timeout_ms: float | None = None) -> AbstractAsyncContextManager[QueueItem]:
-        """Wait for the oldest free item. It is finished when the block ends without an error.
+        """Take the oldest available item, and wait if there is none.
+
+        If the block ends without an exception, the item is finished, which removes it from the queue.
 
             async with client.queue("/jobs").take() as item:
                 await work(item.data)
 
-        The item returns to its place if the body is cancelled or its process dies, and after a delay if the body
-        raises. If you lose the claim, the body is cancelled and the block raises LockLostError. Entering raises
-        TimeoutError after `timeout_ms`; with 0 it only takes an item that is free now.
+        If the body raises, the item is delivered again after a delay. If your process dies, the item returns to its
+        place in the queue. It also returns to its place if the body is cancelled.
+
+        If you lose the item, as with an expired session, the body is cancelled and the block raises LockLostError.
+
+        Entering the block raises TimeoutError if no item becomes available within `timeout_ms`. With 0, the call does
+        not wait for an item.
         """
         return self._take(seconds_of(timeout_ms))
 
@@ -311,9 +329,9 @@ class Queue(QueueBase):
         return await in_any_session(self._client, read)
 
     async def dead(self) -> list[DeadItem]:
-        """Return the items that have used up their tries, oldest first, each with its last error.
+        """Return the items that have failed `tries_max` times, oldest first, each with its last error.
 
-        If a consumer dies in the last try, the next `take` moves the item here.
+        If a consumer dies during an item's last try, the item appears in this list only after the next `take`.
         """
 
         async def read(ops: Operations) -> list[DeadItem]:

@@ -85,14 +85,20 @@ def _data_of(given: bytes) -> bytes:
 class Registration(AsyncOnly):
     """An ephemeral znode that exists while you are in the block. `Client.register` and `Group.join` create it.
 
-    It is recreated after a lost session or a deletion, once the former znode is gone. If somebody changes its data,
-    yours is written again. With `sequential`, each new znode has a new number. Missing parents are created. With
-    `cleanup` they are containers, which the server deletes, with any data in them, after their last child is gone.
+    If the session is lost or the znode is deleted, the client creates the znode again, as soon as the old one is gone.
+    With `sequential`, each new znode gets a new sequence number. If somebody changes the znode's data, the client
+    writes your data again.
 
-    Entering returns when the znode exists. It waits while another session holds the name, as happens after a crash of
-    your own process. After `timeout_ms` it raises NodeExistsError, or ConnectionLossError if no server has answered; 0
-    tries once. Nothing interrupts your block later: if the name is taken or a write is rejected, the registration logs
-    that and keeps trying. Without `timeout_ms`, a client with `wait=False` does not wait for an unreachable server.
+    Missing parents are created. With `cleanup`, they are created as containers. The server deletes a container,
+    including any data in it, after its last child is gone.
+
+    Entering the block waits until your znode exists. That takes time if another session has a znode at the same path,
+    for example the old session of your own process after a crash. After `timeout_ms`, entering raises NodeExistsError,
+    or ConnectionLossError if no server has answered. With 0, the client tries once and does not wait. If the client has
+    `wait=False` and you give no `timeout_ms`, entering does not wait for an unreachable server.
+
+    Once the block has begun, the registration never interrupts it. If another session takes the path or a write is
+    rejected, the registration logs the problem and keeps trying.
 
     ZooKeeper's protocol cannot make a write depend on a znode's owner. So if somebody deletes your znode and another
     process immediately takes the name, your registration may overwrite or delete that process's znode. If that process
@@ -151,12 +157,12 @@ class Registration(AsyncOnly):
 
     @property
     def path(self) -> str:
-        """The path of the znode, or of the latest one if it is sequential."""
+        """The path of the znode. With `sequential`, this is the path of the znode that was created most recently."""
         return self._path
 
     @property
     def data(self) -> bytes:
-        """The data that it keeps in the znode."""
+        """The data that the registration maintains in its znode."""
         return self._data
 
     @property
@@ -165,9 +171,12 @@ class Registration(AsyncOnly):
         return self._is_wanted and self._lease is not None and not self._lease.is_over
 
     async def update(self, data: bytes) -> None:
-        """Change the data, and wait until the znode has it or newer data, across lost sessions if necessary.
+        """Change the znode's data, and wait until this data, or that of a later `update`, is stored.
 
-        If you cancel the call, the data is still written. If a server rejects it, the previous data stays.
+        If the session is lost, the call keeps waiting in a new session.
+
+        If you cancel the call, the data is still written. If a server rejects the new data, the registration keeps the
+        previous data.
         """
         data = _data_of(data)
         self._check_open()

@@ -44,13 +44,16 @@ class Instance:
 
     Attributes:
         endpoints: additional addresses by name. Curator's `sslPort` is the endpoint `ssl`.
-        metadata: a serverset's `metadata`, Curator's `payload` or Nerve's `labels`. A payload that is not a JSON object
-            is stored under the key `payload`. Spring's metadata is under the key `metadata`, and its entries are also
-            copied to the top level, except that `id` and `name` there remain the instance's id and the service's name.
-        status: `ALIVE` if it accepts requests. Curator's `enabled: false` is read as `STOPPED`, and Spring's status is
-            kept as it is, such as `OUT_OF_SERVICE`.
+        metadata: a mapping with the instance's own data. Depending on the format, it comes from a serverset's
+            `metadata`, Curator's `payload` or Nerve's `labels`. A Curator payload that is not a JSON object is
+            available as `metadata["payload"]`. Spring's metadata is available as `metadata["metadata"]`, and each of
+            its entries also directly, as in `metadata["zone"]`. For Spring, `metadata["id"]` is always the instance's
+            id, and `metadata["name"]` the service's name.
+        status: `ALIVE` if the instance accepts requests. A Curator instance with `enabled: false` has the status
+            `STOPPED`. A Spring status such as `OUT_OF_SERVICE` is passed on unchanged.
         name: the name of its znode.
-        format: `serverset`, `curator` (also for Spring's), `nerve`, `druid`, `kafka` or `dubbo`.
+        format: the format of the znode: `serverset`, `curator`, `nerve`, `druid`, `kafka` or `dubbo`. Spring's
+            instances have the format `curator`.
     """
 
     host: str

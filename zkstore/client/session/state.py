@@ -4,9 +4,11 @@ from enum import Enum
 
 
 class SessionState(Enum):
-    """The state of a session. A SUSPENDED session may reconnect, but EXPIRED, AUTH_FAILED and CLOSED are final.
+    """The state of a session.
 
-    The exception is a client that renews its session: after EXPIRED it becomes CONNECTED again, with a new session.
+    SUSPENDED means that the connection is lost, and the client is trying to reconnect. AUTH_FAILED and CLOSED are
+    final. EXPIRED is final too, unless the client renews its session (see `connect`). Such a client becomes CONNECTED
+    again, with a new session.
 
         async for state in client.states():
             print("up" if state.is_connected else state.value)

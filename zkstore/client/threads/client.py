@@ -92,9 +92,12 @@ class BlockingClient(BlockingWrapper[Client]):
     def close(self) -> None:
         """Close the session and stop the client's thread. Later calls raise SessionLostError.
 
-        It first tells the calls of partitioners to stop, and waits up to 10 s for them. A lock or a queue item stays
-        until its block has ended, and this call waits for that for at most a second. The client also closes when the
-        program exits, without any wait. In a forked child this closes only the child's session.
+        If a partitioner is running your functions, `close` first tells them to stop, and waits up to 10 s for them to
+        return. A lock or a queue item that is still in use is released only when its `with` block has ended. `close`
+        waits at most a second for that release.
+
+        The client also closes when the program exits, and then waits for neither. In a forked child, `close` closes
+        only the child's session.
         """
         self._loop_thread.close()
 
@@ -277,9 +280,12 @@ def connect_blocking(
         with connect_blocking("zk1,zk2,zk3/app") as client:
             data, stat = client.get("/config")
 
-    By default it opens a new session when its session is lost. In a forked child it opens its own session on first use;
-    the parent's locks, registrations, watches and callbacks stay with the parent. Under gevent and eventlet, a call
-    that waits lets other greenlets run. A client closes when it is garbage-collected.
+    By default, this client opens a new session when its session is lost. It closes when it is garbage-collected.
+
+    After a fork, the child process opens a session of its own when it first uses the client. The child does not inherit
+    the parent's locks, registrations, watches or callbacks.
+
+    Under gevent and eventlet, other greenlets run while a call waits.
     """
     make = partial(
         connect,

@@ -34,8 +34,9 @@ class BlockingFeed[T](ABC):
     def receive(self, timeout_ms: float | None = None) -> T:
         """Return the next item.
 
-        Raises TimeoutError if none arrives in time; no item is lost. After the last item, raises EOFError, or the error
-        that has stopped further items, such as a lost session.
+        Raises TimeoutError if no item arrives within `timeout_ms`. An item that arrives later is kept for the next
+        call. After the last item, the call raises EOFError. If an error such as SessionLostError has ended the stream,
+        the call raises that error instead.
         """
 
     @abstractmethod
@@ -65,9 +66,10 @@ class BlockingWatch(BlockingFeed[WatchEvent]):
         client.get("/config", watch=watch)
         event = watch.receive(timeout_ms=5000)
 
-    With a `callback`, a background thread calls it for each event. All callbacks of a client's watches run one at a
-    time, in the order of the events. A callback may use the client, and its errors are logged. A watch ends with its
-    session; `client.states()` tells you when to set it again.
+    If you create the watch with a `callback`, a background thread calls that function for each event. All callbacks of
+    a client's watches run one at a time, in the order of the events. A callback may use the client, and its errors are
+    logged. A watch ends when its session is lost. Follow `client.states()` to learn when there is a new session, and
+    then set the watch again.
     """
 
     def __init__(self, callback: Callable[[WatchEvent], object] | None = None) -> None:
@@ -218,8 +220,11 @@ class BlockingIterator[T](BlockingFeed[T]):
 
             client.states().on_each(print)
 
-        It takes turns with the client's other callbacks, but those of `states()` have a thread of their own. The
-        callback may use the client, and its errors are logged. A second callback needs a second iterator.
+        A client runs its callbacks one at a time, so a slow callback delays the others. Callbacks for `states()` are
+        not delayed by other kinds, because they run in a separate thread.
+
+        The callback may use the client. If it raises an exception, the exception is logged. Each iterator can have only
+        one callback.
         """
         loop = self._loop
         earlier = self._next

@@ -43,7 +43,8 @@ def time_limit(timeout_ms: float | None) -> Iterator[None]:
             data, stat = client.get("/config")
 
     A write that times out may still be applied. The limit does not apply to leaving a lock's block or closing the
-    client. A double barrier may take 1 s more to leave, and a partitioner 10 s.
+    client. Some calls need time to clean up before they raise TimeoutError: up to 1 s for a double barrier, and up to
+    10 s for a partitioner.
     """
     token = _deadline.set(deadline_in(timeout_ms))
     try:

@@ -180,8 +180,9 @@ class OpenableWrapper[A](BlockingWrapper[A]):
     def open(self) -> Self:
         """Open this object, as `with` does. It stays open until you call `close()`, or the client closes.
 
-        If you passed `wait=False` to `connect_blocking`, this returns even without a connection, and the object catches
-        up once there is one. Only a required setting without a cached value waits for a server even then.
+        If you passed `wait=False` to `connect_blocking`, this returns even without a connection, and the object is
+        brought up to date once the client connects. The exception is a `BlockingLiveSetting` that has neither a default
+        nor a cached value: it waits for a server.
         """
         loop = self._loop
         loop.check_caller()

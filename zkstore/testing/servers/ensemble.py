@@ -26,9 +26,10 @@ from zkstore.testing.session_ids import SessionOrClient, session_id_of
 class Ensemble:
     """`count` servers, numbered from 1, that run for the duration of the `with` block. See `Server` for `settings`.
 
-    The default tick is short, so that elections and session expiry do not slow down a test. The longest session
-    timeout is still 40 s. An election closes all connections, as in ZooKeeper, unless
-    you give `keep_connections=True`. With `restore`, each server starts on a copy of that source, as a `Server` does.
+    `tick_ms` defaults to only 200, so that elections and session expiry do not slow down a test. Clients can still get
+    session timeouts of up to 40 s. An election closes all client connections, as in ZooKeeper, unless you pass
+    `keep_connections=True`. With `restore`, each server starts with a copy of that snapshot or backup, as a `Server`
+    does.
 
     Attributes:
         servers: the servers by id.
@@ -123,7 +124,7 @@ class Ensemble:
         return wait_for(self._leader, timeout_s, "no server leads")
 
     def followers(self) -> list[Server]:
-        """Return the running servers that are followers, and reach a quorum."""
+        """Return the running followers that can reach a quorum."""
         return self._in_mode("follower")
 
     def wait_until_serving(self, timeout_s: float = START_S_MAX) -> None:
@@ -164,10 +165,10 @@ class Ensemble:
         return wanted
 
     def partition(self, *groups: Sequence[Server | int]) -> None:
-        """Partition the network, until `heal`. A server reaches only its own group; one in no group is isolated.
+        """Split the servers into groups that cannot reach each other, until you call `heal`.
 
-        Connections between groups break, and new ones fail. Clients are not affected. Raises ValueError for an unknown
-        server id.
+        A server that is in no group can reach no other server. Connections between groups break, and new ones fail.
+        Clients can still reach every server. Raises ValueError for an unknown server id.
         """
         if not all(isinstance(group, Iterable) for group in groups):
             raise TypeError("each group is a list, as in partition([ensemble.leader()], ensemble.followers())")

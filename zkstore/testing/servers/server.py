@@ -100,13 +100,16 @@ class Server:
 
     `settings` are the flags of `zkstore serve`, with underscores: `Server(tick_ms=200, super_digest=...)`. Without
     `data_dir`, the data is stored in a temporary directory, which `close` removes. The port is chosen at the first
-    start, and kept across restarts. On failure, methods raise ServerFailedError with the server's error message.
+    start, and stays the same after a restart. On failure, methods raise ServerFailedError with the server's error
+    message.
 
     With `restore`, the server starts on a copy of a snapshot, a backup, or anything else that `zkstore restore` opens.
-    The constructor makes that copy, so a restart keeps your writes. `data_dir` must then be new or empty.
+    The copy is made only once, by the constructor, so your writes survive a restart. If you also pass `data_dir`, that
+    directory must be new or empty.
 
-    Only the variable ZKSTORE_COMPILED decides whether the C extension is used; a conflicting `compiled` setting logs a
-    warning. The failpoints in ZKSTORE_FAILPOINTS are enabled, as if you had passed them to `failpoint`.
+    The environment variable ZKSTORE_COMPILED decides whether the C extension is used. A `compiled` setting that
+    conflicts with it is ignored with a warning. If the environment variable ZKSTORE_FAILPOINTS is set, its value is
+    applied as if you had passed it to `failpoint`.
 
     Attributes:
         data_dir: the data directory.
@@ -158,9 +161,10 @@ class Server:
         __getattr__ = explain_missing
 
     def start(self, *, is_waiting: bool = True) -> None:
-        """Start on the existing data. Wait until clients are served or, if not `is_waiting`, until it listens.
+        """Start the server with its existing data, and wait until it serves clients.
 
-        If a member of an `Ensemble` cannot reach a quorum, the call waits only until the member listens.
+        With `is_waiting=False`, the call waits only until the server listens on its port. The same applies to a member
+        of an `Ensemble` that cannot reach a quorum.
         """
         if reason := environment.harmful_patch():
             raise ServerFailedError(reason)
@@ -257,7 +261,10 @@ class Server:
 
     @property
     def sessions(self) -> list[int]:
-        """The ids of the ensemble's global sessions, as far as this server knows. Local sessions are not included."""
+        """The ids of the ensemble's sessions, as far as this server knows them.
+
+        Local sessions, which exist on only one server, are not included.
+        """
         return self.run(lambda service: list(service.replica.tree.sessions))
 
     def wait_until_serving(self, timeout_s: float = START_S_MAX) -> None:
@@ -267,9 +274,9 @@ class Server:
     def expire(self, session_id: SessionOrClient) -> None:
         """Expire a session as if it had timed out: its ephemerals are deleted, and its client is notified.
 
-        Give the session's id, or its client, which may be kazoo's.
-        The call returns once every reachable server that serves clients has applied the expiry.
-        In an ensemble, call this on the leader, or use `Ensemble.expire`. Raises KeyError if there is no such session.
+        Pass either the session's id, or a zkstore or kazoo client. The call returns once every reachable server that
+        serves clients has applied the expiry. In an ensemble, call this on the leader, or use `Ensemble.expire`. Raises
+        KeyError if there is no such session.
         """
         session_id = session_id_of(session_id)
         self.run(partial(_expire, session_id=session_id))
@@ -288,14 +295,16 @@ class Server:
         self.expire(session_id)
 
     def failpoint(self, text: str) -> Injection:
-        """Arm failpoints for this server alone, written as in ZKSTORE_FAILPOINTS. Raises ConfigError.
+        """Make this server crash or fail at a failpoint, which is a named place in zkstore's code.
+
+        `text` has the same syntax as the environment variable ZKSTORE_FAILPOINTS. An invalid text raises ConfigError.
 
             with server.failpoint("log.journal.before_sync=crash@2"):
                 place_orders(server.address)
             server.start()
 
         `@2` means the second time that the server reaches the failpoint after this call, even across restarts. The
-        action `crash` ends this server, and not your process.
+        action `crash` stops only this server, not your process.
         """
         # The server may still be finishing a commit whose reply the caller already has. That commit must not trigger
         # the new failpoints. `_holds` runs in the server's thread, and so waits for that commit. Arm them afterwards.

@@ -85,22 +85,34 @@ class _Text(NamedTuple):
 
 
 class LiveSetting[T](AsyncOnly):
-    """The value of one znode, kept up to date. It survives lost connections and sessions.
+    """The value of one znode, kept up to date even after lost connections and sessions.
 
-    While the znode is missing, the value is the default. The last good value stays, and `error` says why, if a stored
-    value has the wrong type, is [a wrong object](keep-copies-current.md#reject-a-wrong-object), or if `validate` raises
-    or returns False. It also stays while you may not read the znode, but entering raises NoAuthError then.
-    Entering raises InvalidSettingError if the znode is [a folder](keep-copies-current.md#a-setting-is-one-znode).
+    While the znode is missing, the value is the default. The setting keeps its last valid value, and gives the reason
+    in `error`, in these cases:
 
-    A client with `wait=False` does not wait for an unreachable server. The setting then starts with its default, and
-    `is_behind` is true until a server answers.
+    - The stored value has the wrong type, or
+      [seems to be a different object](keep-copies-current.md#reject-a-wrong-object).
+    - `validate` raises an exception or returns False.
+    - You lose the permission to read the znode.
 
-    Without a default, the setting is required. Entering raises InvalidSettingError if the znode is missing, empty or
-    invalid. With `wait=False`, it waits up to `connect_timeout_ms` for a server, and then raises ConnectionLossError.
-    Once entered, it keeps its last good value also after a deletion, and sets `error`.
+    Entering the block raises NoAuthError if you may not read the znode. It raises InvalidSettingError if the znode is
+    [a folder of values](keep-copies-current.md#a-setting-is-one-znode) rather than one value.
 
-    `parse` gets the znode's text, and its result is checked as if it were stored as JSON. Such a setting is read-only:
-    `set` and `update` raise TypeError. [The guide](sharing.md) explains `cache`, `report` and secrets.
+    If the client has `wait=False` and no server is reachable, entering does not wait. The setting then starts with its
+    default, and `is_behind` is true until a server answers.
+
+    A setting without a default is called required, which has these effects:
+
+    - Entering raises InvalidSettingError if the znode is missing, empty or invalid.
+    - Even with `wait=False`, entering waits up to `connect_timeout_ms` for a server, and then raises
+      ConnectionLossError.
+    - If the znode is deleted later, the setting keeps its last valid value, and sets `error`.
+
+    If you pass `parse`, it is called with the znode's text. Its result is checked against the setting's type in the
+    same way as parsed JSON. A setting with `parse` is read-only: `set` and `update` raise TypeError.
+
+
+    The manual also explains [`cache` and `report`](sharing.md), and [secrets](keep-copies-current.md#store-a-secret).
 
     Example:
         async with client.setting("/config/limit", int, default=10, validate=lambda limit: limit > 0) as limit:
@@ -279,31 +291,35 @@ class LiveSetting[T](AsyncOnly):
 
     @property
     def value(self) -> T:
-        """The last good value. Reading it sends no request. Do not change it in place: use `update`."""
+        """The last valid value. Reading it sends no request. Do not change it in place: use `update`."""
         self._check_entered()
         return self._value
 
     @property
     def error(self) -> InvalidSettingError | None:
-        """Why the setting has not taken the value that is stored now, or None."""
+        """The reason why the setting is not using the value that is stored now, or None if it is using that value."""
         return self._error
 
     @property
     def is_behind(self) -> bool:
-        """Whether the setting may be missing changes: it is disconnected, catching up, closed, or may not read."""
+        """Whether `value` may be out of date.
+
+        This is true while the client is disconnected or catching up, while you may not read the znode, and after the
+        setting is closed.
+        """
         return self._mirror.is_behind
 
     @property
     def is_cached(self) -> bool:
-        """Whether `value` comes from the file `cache`, because no server has given the setting a good value yet."""
+        """Whether `value` comes from the file `cache`, because no server has supplied a valid value yet."""
         return self._is_cached
 
     def changes(self) -> SettingChanges[T]:
-        """Iterate over the current value, and then over each good value in order, until the setting is closed.
+        """Yield the current value, and then each new valid value in order, until the setting is closed.
 
-        `value` may be newer than the value that the iterator has just yielded. Values can be skipped if 16 MiB of them
-        are unread, or if the server does not report every change, as with Apache ZooKeeper. The latest value is always
-        delivered.
+        `value` may be newer than the value that the iterator has just yielded. The iterator may skip values if you
+        leave 16 MiB of them unread. It may also skip values with Apache ZooKeeper, which does not report every change.
+        The latest value is always delivered.
 
         Example:
             async for value in limit.changes():
@@ -479,11 +495,14 @@ class LiveSetting[T](AsyncOnly):
     async def set(self, value: T) -> None:
         """Store `value`, creating the znode and its parents if necessary. An invalid value raises InvalidSettingError.
 
-        When the call returns, the value was stored, and the setting shows it or a newer one. A retry after a lost reply
-        never overwrites a newer value. If other writes hide whether it was stored, ConnectionLossError is raised.
+        When the call returns, the value has been stored, and the setting shows this value or a newer one.
 
-        This replaces the whole value. To keep the keys of other programs, use `update`. Both raise NoAuthError
-        while you may not read the znode.
+        If the reply is lost, the client tries again, but never overwrites a newer value by doing so. If other clients
+        have written meanwhile, it may be unable to tell whether your value was stored. The call then raises
+        ConnectionLossError.
+
+        `set` replaces the whole stored value. To preserve JSON keys that only other programs use, call `update`
+        instead. Both methods raise NoAuthError if you may not read the znode.
         """
         self._check_writable()
         data, secrets = self._encode(value)
@@ -498,23 +517,35 @@ class LiveSetting[T](AsyncOnly):
                 raise self._unknown_outcome("a set")
 
     async def update(self, function: Callable[[T], T]) -> T:
-        """Store `function(value)` and return it. If another writer comes first, `function` is called again.
+        """Store `function(value)` and return it.
+
+        If another client changes the znode first, `function` is called again with the new value.
 
         The result is stored at most once. If a reply is lost and the client cannot tell whether its write was applied,
-        ConnectionLossError is raised. Raises InvalidSettingError if the stored value or the result is invalid. A stored
-        key that your type does not declare stays with its object, since it may belong to another program. If you
-        remove a list item that has such keys and no unique name, and add an item, the new one may be its edited copy.
-        InvalidSettingError is then raised, and nothing is written.
+        ConnectionLossError is raised. Raises InvalidSettingError if the stored value or the result is invalid.
 
-        Above 128 KiB, the result is encoded and validated in a worker thread. A few types need care:
+        The stored JSON may have unknown keys: keys that your type does not declare. They may belong to another program,
+        so `update` [preserves them](keep-copies-current.md#keep-the-keys-of-a-newer-program). Suppose that you replace
+        a list item that has unknown keys, and no field such as `id` or `name` identifies the item. The client cannot
+        tell whether the new item should get those keys, so it raises InvalidSettingError and writes nothing.
 
-        - If a validator reads an undeclared key, and that would undo your change, the key is dropped from all objects.
-          Among more than 20 different undeclared keys, InvalidSettingError is raised instead.
-        - Aliases, computed fields and excluded fields count as declared. Each field is stored under one key at most.
-        - With a one-way alias, a value that equals the default may be stored under a key that nobody reads.
-        - A model's own dump is read back first, so a secret's validator also sees pydantic's mask. If the model then
-          loads the secret itself, only the mask is stored.
-        - Values are checked with `==`, so a model in a dataclass's field with `compare=False` may be stored wrongly.
+        A result above 128 KiB is encoded and validated in a worker thread.
+
+        Some pydantic models need care:
+
+        - A validator may read an unknown key, such as a field's former name, and so override your change. `update` then
+          removes that key from all objects in the value. If the value has more than 20 different unknown keys, `update`
+          raises InvalidSettingError instead.
+        - Aliases, computed fields and excluded fields are not unknown keys. A field with aliases is stored under only
+          one of its names.
+        - A field with only a `validation_alias` or only a `serialization_alias` is written under one key and read from
+          another. The client corrects the key when that is needed to read the value back. A value that equals the
+          field's default may be left under the key that is not read.
+        - The client first tests whether pydantic's own JSON reads back as the same value. That JSON has asterisks in
+          place of each secret, so a secret's validator is also called with the asterisks. If the model loads the real
+          secret from elsewhere, the test passes, and only the asterisks are stored.
+        - That test uses `==`, which ignores dataclass fields with `compare=False`. A model in such a field may
+          therefore be stored incorrectly without an error.
 
         Example:
             await hosts.update(lambda old: [*old, "db3"])

@@ -40,14 +40,17 @@ _owner: ContextVar[tuple[int, object] | None] = ContextVar("owner", default=None
 
 
 class BlockingHeld(BlockingWrapper[Held]):
-    """A `Held` for threads. A thread cannot be cancelled, so it keeps running after a loss until it checks.
+    """A `Held` for threads.
+
+    A thread cannot be cancelled, so your code keeps running after the lock is lost. Call `check` regularly to notice
+    the loss.
 
     with client.lock("/locks/report") as held:
         for row in rows:
             held.check()
             storage.write(row, fence=held.fence)
 
-    In a forked child it counts as lost: the parent holds the lock.
+    After a fork, only the parent process holds the lock. In the child, the lock is reported as lost.
     """
 
     def __init__(self, loop: LoopThread, inner: Held, over: ThreadLatch) -> None:
@@ -68,7 +71,10 @@ class BlockingHeld(BlockingWrapper[Held]):
 
     @property
     def is_lost(self) -> bool:
-        """Whether the lock was lost before you released it. It reads the clock, so it is correct even after a pause."""
+        """Whether the lock was lost before you released it.
+
+        This checks the clock, so the answer is correct even if the process has just been suspended for a while.
+        """
         return self._loop_thread.is_inherited or self._object.is_lost
 
     @property
@@ -77,7 +83,7 @@ class BlockingHeld(BlockingWrapper[Held]):
 
     @property
     def time_left_s(self) -> float:
-        """How long the lock stays yours if no server answers again; 0 once it is lost or released."""
+        """How many seconds you would still hold the lock if no server answered again. 0 after a loss or a release."""
         return 0.0 if self._loop_thread.is_inherited else self._object.time_left_s
 
     def check(self) -> None:
@@ -85,7 +91,7 @@ class BlockingHeld(BlockingWrapper[Held]):
         self._inner.check()
 
     def wait_lost(self, timeout_ms: float | None = None) -> bool:
-        """Wait until the lock is lost or released, and return True; return False after `timeout_ms`.
+        """Wait until the lock is lost or released, and return True. Return False if `timeout_ms` passes first.
 
         while not held.wait_lost(60_000):
             run_due_jobs()
@@ -98,11 +104,12 @@ class BlockingHeld(BlockingWrapper[Held]):
         return False
 
     def on_lost(self, callback: Callable[[], object]) -> None:
-        """Call `callback` when the lock is lost, or now if it is. An exception is logged.
+        """Call `callback` when the lock is lost, or at once if it is already lost.
 
             held.on_lost(process.terminate)
 
-        It has a thread of its own, so no other callback can delay it.
+        The callback runs in a thread of its own, so no other callback can delay it. If it raises an exception, the
+        exception is logged.
         """
         check_callback(callback)
 
@@ -143,7 +150,7 @@ class BlockingLock(ContextWrapper[Lock]):
     def acquire(self, blocking: bool, *, timeout_ms: float | None = None) -> BlockingHeld | None: ...
 
     def acquire(self, blocking: bool = True, *, timeout_ms: float | None = None) -> BlockingHeld | None:
-        """Take the lock until `release`, for code that does not fit into one block.
+        """Take the lock, and hold it until you call `release`. Use this if your code does not fit into one block.
 
             held = lock.acquire(timeout_ms=5000)
             try:
@@ -151,8 +158,8 @@ class BlockingLock(ContextWrapper[Lock]):
             finally:
                 lock.release()
 
-        Raises LockTimeoutError after `timeout_ms`, which defaults to the lock's. With `blocking=False` it tries once,
-        and returns None if the lock is taken.
+        Raises LockTimeoutError after `timeout_ms`, which defaults to the lock's own `timeout_ms`. With
+        `blocking=False`, the call tries once, and returns None if the lock is taken.
         """
         lock = self._inner
         turn = lock._turn(_current_owner(), lock._limit_ms(blocking, timeout_ms), cancels=True, commits=False)
@@ -224,8 +231,9 @@ class BlockingElection(BlockingLock):
     def run[T](self, function: Callable[[BlockingHeld], T]) -> T:
         """Call `function(held)` in this thread each time you become the leader.
 
-        If `function` returns while you lead, `run` returns its result. If the leadership is lost, `function` must end,
-        for example by calling `held.check()`. Any result is then dropped, and you rejoin the election.
+        If `function` returns while you lead, `run` returns its result. The client cannot interrupt a thread, so
+        `function` must notice a lost leadership and end by itself, for example by calling `held.check()` regularly.
+        After such a loss, `run` discards the result and rejoins the election.
         """
         check_callback(function)
         while True:

@@ -25,13 +25,15 @@ class BlockingPartitioner(BlockingWrapper[Partitioner]):
     partitions = Forwarded[tuple[str | int, ...]]()
 
     def run(self, function: Callable[[Any, BlockingHeld], object]) -> NoReturn:
-        """Be a member, and call `function(partition, held)` in a separate thread for each partition that you hold.
+        """Join as a member, and call `function(partition, held)` in a separate thread for each of your partitions.
 
-        When a partition is reassigned, `held` counts as lost. `function` must then end, for example after
-        `held.check()` or `held.wait_lost()`, and the next member waits for that. `run` ends only by an error, Ctrl-C, a
-        time limit or the client's `close()`. After Ctrl-C, `sys.exit()` in a signal handler, or a time limit, `run`
-        waits for the calls to end, as `close()` does. A call that runs longer keeps its partition
-        until it returns, or the process ends.
+        When a partition is reassigned, `held.is_lost` becomes true. `function` must notice that and end, for example by
+        using `held.check()` or `held.wait_lost()`. The next member gets the partition only after `function` has ended.
+
+        `run` never returns normally. It ends with an error, with Ctrl-C or `sys.exit()` in a signal handler, when a
+        `time_limit` expires, or when the client is closed. Unless the cause is an error, it then waits up to 10 s for
+        the running calls of `function` to end. A call that takes longer keeps its partition until it returns or the
+        process ends.
         """
         check_callback(function)
         loop = self._loop

@@ -16,7 +16,11 @@ from zkstore.client.threads.wrappers import (
 
 
 class BlockingQueueItem(BlockingHeld):
-    """A `QueueItem` for threads. The thread keeps running if its claim is lost, but cannot finish the item."""
+    """A `QueueItem` for threads.
+
+    If you lose the item, for example because your session expires, your code keeps running. But the end of the block
+    can then no longer remove the item from the queue.
+    """
 
     id = Forwarded[str]()
     data = Forwarded[bytes]()

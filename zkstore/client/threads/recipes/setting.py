@@ -18,7 +18,8 @@ from zkstore.errors import InvalidSettingError
 class BlockingLiveSetting[T](LiveWrapper[LiveSetting[T]]):
     """A `LiveSetting` for threads.
 
-    `validate` and `parse` get stored values in the client's thread, so they must not block or use the client.
+    When the stored value changes, `validate` and `parse` are called in the client's background thread. They must
+    therefore not block or use the client.
 
     Example:
         with client.setting("/config/limit", int, default=10) as limit:
@@ -46,7 +47,7 @@ class BlockingLiveSetting[T](LiveWrapper[LiveSetting[T]]):
 
     @property
     def value(self) -> T:
-        """The last good value. Reading it sends no request. Do not change it in place: use `update`."""
+        """The last valid value. Reading it sends no request. Do not change it in place: use `update`."""
         if self._shows_fallback():
             return self._fallback
         return self._content() if self._block is not None else self._loop_thread.run_sync(lambda: self._object.value)
