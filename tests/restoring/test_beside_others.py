@@ -462,7 +462,7 @@ async def test_a_put_back_without_a_login_is_finished_after_programs_have_writte
 
     async def put_back(client, counter, value_of_parent):
         znodes = {b"/a/b": znode(APP, counter=counter), b"/a/b/lock": znode(APP, counter=3)}
-        deleted = DeletedRecords(znodes, {b"/a": znode(shared, value_of_parent)}, 0, {}, {}, frozenset())
+        deleted = DeletedRecords(znodes, {b"/a": znode(shared, value_of_parent)}, 0, {}, {}, {})
         return await executor.execute(client, await live_plans.for_deletion(client, deleted, lambda _: None))
 
     shared = (*OPEN_ACL, *APP)

@@ -10,7 +10,7 @@ from tests.web.in_process import OWNER, live_web_ui
 from zkstore.cli import restore, undo
 from zkstore.client.new_acls import UNREADABLE
 from zkstore.errors import StorageError
-from zkstore.model.acl import ALL, OPEN_ACL, READ, READ_ACL, WRITE, Acl, redact
+from zkstore.model.acl import OPEN_ACL, READ, READ_ACL, WRITE, Acl, redact
 from zkstore.restoring import openings, planner
 from zkstore.restoring.planner import RecordChange, StepVerb
 
@@ -192,7 +192,7 @@ async def test_a_kept_acl_does_not_publish_a_value_that_everybody_could_only_wri
     drop_box = znode((*APP, Acl(WRITE, "world", "anyone")), b"secret")
     read_only = OPS + READ_ACL
     plan = planner.plan([RecordChange(b"/v2/new", None, drop_box), RecordChange(b"/old", znode(read_only), drop_box)])
-    kept = openings.decided(plan, {b"/v2": ALL}, {b"/v2": read_only}, openings.Choice.KEEP)
+    kept = openings.decided(plan, {b"/v2": OPEN_ACL}, {b"/v2": read_only}, openings.Choice.KEEP)
     acls = {step.path: step.acl for step in kept.steps if step.verb is not StepVerb.SET}
     assert acls == dict.fromkeys(("/v2/new", "/old"), (*OPS, Acl(0, "world", "anyone")))
 
@@ -212,4 +212,4 @@ async def test_the_targets_acl_is_not_kept_if_it_would_publish_a_closed_value():
 async def test_a_hidden_acl_is_not_passed_down(hidden):
     plan = planner.plan([RecordChange(b"/v2/old", None, znode())])
     with pytest.raises(StorageError, match="hidden from you"):
-        openings.decided(plan, {b"/v2": ALL}, {b"/v2": hidden}, openings.Choice.KEEP)
+        openings.decided(plan, {b"/v2": OPEN_ACL}, {b"/v2": hidden}, openings.Choice.KEEP)

@@ -87,12 +87,12 @@ async def for_merge(
 
 
 async def with_chosen_acls(
-    client: Client, plan: Plan, were_public: openings.PublicPerms, choice: openings.Choice | None
+    client: Client, plan: Plan, old_parents: openings.Acls, choice: openings.Choice | None
 ) -> Plan:
     """Apply `openings.decided`, with the ACLs that the parents have now. Raises StorageError and RequestError."""
-    found = await new_acls.acls_of(client, map(bytes.decode, openings.parents_to_read(plan, were_public)))
+    found = await new_acls.acls_of(client, map(bytes.decode, openings.parents_to_read(plan, old_parents)))
     parent_acls = {path.encode(): interim_acls.lasting(acl) for path, acl in found.items()}
-    return openings.decided(plan, were_public, parent_acls, choice)
+    return openings.decided(plan, old_parents, parent_acls, choice)
 
 
 class _LiveZnodes(NamedTuple):

@@ -31,7 +31,7 @@ class DeletedRecords(NamedTuple):
         ephemerals: how many ephemerals were deleted, which cannot be put back.
         other_values: the paths that were deleted again with other data, each with the zxid of that delete.
         recreated: the newest records of the deleted znodes that exist again. They show which are containers now.
-        public_parents: what the public could do on the ancestors at the time of the deletes.
+        old_parents: all entries that the ancestors' ACLs had at the time of any of the deletes.
     """
 
     znodes: dict[bytes, bytes]
@@ -39,7 +39,7 @@ class DeletedRecords(NamedTuple):
     ephemerals: int
     other_values: dict[bytes, int]
     recreated: dict[bytes, bytes]
-    public_parents: openings.PublicPerms
+    old_parents: openings.Acls
 
     def wanted(self, live_parents: Mapping[bytes, bytes | None]) -> dict[bytes, bytes]:
         """Return the records to merge.
@@ -120,7 +120,7 @@ class _Replay:
         self._selected: dict[bytes, bytes] = {}
         self._deleted_by_others: dict[bytes, bytes] = {}
         self._needed_parents: set[bytes] = set()
-        self._public_parents: dict[bytes, int] = {}
+        self._old_parents: dict[bytes, tuple[Acl, ...]] = {}
         self._other_values: dict[bytes, int] = {}
         self._ephemerals = 0
 
@@ -163,7 +163,7 @@ class _Replay:
     def _select(self, zxid: int, path: bytes, record: bytes) -> None:
         """Keep a deleted znode's record. If its path is deleted several times, keep the first record with data."""
         first = self._selected.setdefault(path, record)
-        self._note_if_public(parent_of(path))
+        self._note_acl(parent_of(path))
         if first is not record and (data := records_.data_of(record)):
             if not records_.data_of(first):
                 self._selected[path] = record
@@ -171,11 +171,12 @@ class _Replay:
                 self._other_values[path] = zxid
         while (path := parent_of(path)) != ROOT and path not in self._needed_parents:
             self._needed_parents.add(path)
-            self._note_if_public(parent_of(path))
+            self._note_acl(parent_of(path))
 
-    def _note_if_public(self, path: bytes) -> None:
-        if perms := openings.public_among([(path, self._records[path])]).get(path):
-            self._public_parents[path] = self._public_parents.get(path, 0) | perms
+    def _note_acl(self, path: bytes) -> None:
+        if record := self._records[path]:
+            entries = (*self._old_parents.get(path, ()), *planner.own_acl(record))
+            self._old_parents[path] = tuple(dict.fromkeys(entries))
 
     def _note_counter(self, path: bytes, record: bytes) -> None:
         counter = records_.children_ever(record) + self._new_children.pop(path, 0)
@@ -195,7 +196,7 @@ class _Replay:
                 records[path] = _with_counter(records[path], self._counters[path])
         recreated = {path: record for path in self._selected if (record := self._records[path])}
         return DeletedRecords(
-            self._selected, parents, self._ephemerals, self._other_values, recreated, self._public_parents
+            self._selected, parents, self._ephemerals, self._other_values, recreated, self._old_parents
         )
 
 

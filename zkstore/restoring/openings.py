@@ -7,19 +7,24 @@ znode that was more open than its parent was so on purpose, and needs no choice.
 
 from collections.abc import Iterable, Mapping
 from enum import Enum
+from typing import Final
 
 from zkstore import errors
+from zkstore.model import roles
 from zkstore.model.acl import READ, WRITE, Acl, is_hidden
 from zkstore.model.paths import parent_of, text_of
 from zkstore.model.public import narrowed, opens, public_perms
-from zkstore.model.record import acl_of, data_of
-from zkstore.restoring import planner
-from zkstore.restoring.planner import Plan, StepVerb, own_acl
-
-type PublicPerms = Mapping[bytes, int]
-"""What the public could do in the source, by the paths in the target. A znode on which it had nothing may be absent."""
+from zkstore.model.record import data_of
+from zkstore.restoring import planner, secret_marks
+from zkstore.restoring.planner import Plan, own_acl
 
 type Acls = Mapping[bytes, tuple[Acl, ...]]
+
+UNKNOWN_PARENT: Final[tuple[Acl, ...]] = ()
+"""Stands for a parent's ACL in the source, if the source lacks that parent, or the znode moves to another one.
+
+An ACL without entries is open. So the user must choose if such a znode is more open than its new parent.
+"""
 
 
 class Choice(Enum):
@@ -29,25 +34,36 @@ class Choice(Enum):
     KEEP = "keep"
 
 
-def public_among(records: Iterable[tuple[bytes, bytes | None]]) -> dict[bytes, int]:
-    """Return the public's permissions on these znodes."""
-    return {path: perms for path, record in records if record and (perms := public_perms(own_acl(record)))}
+def acls_among(records: Iterable[tuple[bytes, bytes | None]]) -> dict[bytes, tuple[Acl, ...]]:
+    """Return the ACLs of those of these znodes that exist."""
+    return {path: own_acl(record) for path, record in records if record}
 
 
-def parents_to_read(plan: Plan, were_public: PublicPerms) -> list[bytes]:
-    """Return the existing parents of new znodes, as far as the public could use them in the source."""
+def parents_to_read(plan: Plan, old_parents: Acls) -> list[bytes]:
+    """Return the existing parents of new znodes, as far as the public or a role could use them in the source."""
     created = {path for path, current, wanted in plan.changes if current is None and wanted is not None}
-    return sorted(parent for parent in set(map(parent_of, created)) - created if parent in were_public)
+    known = (set(map(parent_of, created)) - created) & old_parents.keys()
+    return sorted(path for path in known if public_perms(old_parents[path]) or roles.named_in(old_parents[path]))
 
 
-def decided(plan: Plan, were_public: PublicPerms, parent_acls: Acls, choice: Choice | None) -> Plan:
+def decided(plan: Plan, old_parents: Acls, parent_acls: Acls, choice: Choice | None) -> Plan:
     """Return the plan with the chosen ACLs. Without a choice, its `openings` name the znodes that need one.
 
-    `parent_acls` has the ACLs of `parents_to_read`. Raises StorageError if the user may not see an ACL to pass down.
+    Raises StorageError if the user may not see an ACL to pass down.
+
+    Args:
+        old_parents: the ACLs that the parents of the new znodes had in the source, by their paths in the target.
+        parent_acls: the ACLs that the `parents_to_read` have now.
     """
+    chosen = _chosen(plan, old_parents, parent_acls, choice)
+    old_acls = acls_among((path, wanted) for path, current, wanted in plan.changes if current is None)
+    return secret_marks.on_returning_secrets(chosen, old_acls, old_parents, parent_acls)
+
+
+def _chosen(plan: Plan, old_parents: Acls, parent_acls: Acls, choice: Choice | None) -> Plan:
     if choice is Choice.OLD:
         return plan
-    openings, closing = _openings(plan, were_public, parent_acls)
+    openings, closing = _openings(plan, old_parents, parent_acls)
     if choice is None:
         return plan._replace(openings=openings)
 
@@ -63,14 +79,17 @@ def decided(plan: Plan, were_public: PublicPerms, parent_acls: Acls, choice: Cho
                 f"{text_of(path)} would get the ACL of its parent, which is hidden from you, so nothing was written",
                 advice="Log in as a user that has the admin permission there",
             )
-    return _with_acls(plan, closing)
+    # The user has asked for those ACLs to stay.
+    omissions = [each for each in plan.omissions if each.reason != planner.OTHER_ACL_STAYS]
+    return planner.with_acls(plan, closing)._replace(omissions=omissions)
 
 
 def _openings(
-    plan: Plan, were_public: PublicPerms, parent_acls: Acls
+    plan: Plan, old_parents: Acls, parent_acls: Acls
 ) -> tuple[dict[bytes, int], dict[bytes, tuple[Acl, ...]]]:
     """Return what the plan opens on each znode, and the ACL that prevents it: the znode's own, or else its parent's."""
     openings, closing = {}, {}
+    were_public = {path: public_perms(acl) for path, acl in old_parents.items()}
     # For each parent: its ACL in the target, and what that keeps from the public although the source did not.
     parents = {path: (acl, were_public[path] & ~public_perms(acl)) for path, acl in parent_acls.items()}
     for path, current, wanted in plan.changes:
@@ -85,25 +104,3 @@ def _openings(
         if current is None and (lost := (were_public.get(path, 0) | openings.get(path, 0)) & ~public_perms(acl)):
             parents[path] = acl, lost
     return openings, closing
-
-
-def _with_acls(plan: Plan, by_path: Acls) -> Plan:
-    changes = []
-    for change in plan.changes:
-        path, _, wanted = change
-        if wanted is not None and path in by_path and by_path[path] != own_acl(wanted):
-            change = change._replace(wanted=planner.with_content(wanted, data_of(wanted), by_path[path]))
-        changes.append(change)
-
-    # An existing znode's ACL is still set if it has a temporary entry, or had to be narrowed.
-    differing = {path for path, current, _ in changes if current is not None and acl_of(current) != by_path.get(path)}
-    steps = []
-    for step in plan.steps:
-        path = step.path.encode()
-        if path not in by_path or step.verb not in (StepVerb.CREATE, StepVerb.SET_ACL):
-            steps.append(step)
-        elif step.verb is StepVerb.CREATE or path in differing:
-            steps.append(step._replace(acl=by_path[path]))
-    # The user has asked for those ACLs to stay.
-    omissions = [each for each in plan.omissions if each.reason != planner.OTHER_ACL_STAYS]
-    return plan._replace(changes=changes, steps=steps, omissions=omissions)

@@ -140,6 +140,27 @@ def plan(changes: Iterable[RecordChange], *, checks_versions: bool = True, spare
     return draft._replace(steps=[step for each in steps.values() for step in each])
 
 
+def with_acls(planned: Plan, by_path: Mapping[bytes, tuple[Acl, ...]]) -> Plan:
+    """Return a plan in which these znodes end with other ACLs. Each must be new, or keep or narrow its present ACL."""
+    changes = []
+    for change in planned.changes:
+        path, _, wanted = change
+        if wanted is not None and path in by_path and by_path[path] != own_acl(wanted):
+            change = change._replace(wanted=with_content(wanted, data_of(wanted), by_path[path]))
+        changes.append(change)
+
+    # An existing znode's ACL is still set if it has a temporary entry, or had to be narrowed.
+    differing = {path for path, current, _ in changes if current is not None and acl_of(current) != by_path.get(path)}
+    steps = []
+    for step in planned.steps:
+        path = step.path.encode()
+        if path not in by_path or step.verb not in (StepVerb.CREATE, StepVerb.SET_ACL):
+            steps.append(step)
+        elif step.verb is StepVerb.CREATE or path in differing:
+            steps.append(step._replace(acl=by_path[path]))
+    return planned._replace(changes=changes, steps=steps)
+
+
 def _with_live_marks(change: RecordChange) -> RecordChange:
     """Keep a secret's marks. Its old ACL may be its parent's today, and the next grant there would open it."""
     _, current, wanted = change
@@ -293,6 +314,8 @@ def merged(change: RecordChange) -> tuple[RecordChange, str]:
         return change._replace(wanted=current), ""
 
     live_acl, old_acl = own_acl(current), own_acl(wanted)
+    if _has_acl_of(current, wanted):
+        old_acl = live_acl
     if is_recreated_empty(path, current, wanted):
         was_acl_chosen = stat_of(current).aversion > 0
         if live_acl == old_acl or (interim_acls.is_within(old_acl, live_acl) and not was_acl_chosen):
@@ -361,7 +384,13 @@ def check_childless(changes: Iterable[RecordChange]) -> None:
 
 def is_partly_restored(current: bytes, wanted: bytes) -> bool:
     """Return whether an interrupted run may have left `current`: the data is right, and the ACL is right or interim."""
-    return data_of(current) == data_of(wanted) and own_acl(current) == own_acl(wanted) and not is_ephemeral(current)
+    return data_of(current) == data_of(wanted) and _has_acl_of(current, wanted) and not is_ephemeral(current)
+
+
+def _has_acl_of(current: bytes, wanted: bytes) -> bool:
+    """Return whether a znode has the wanted ACL. It may also have a secret's mark, which a run adds and keeps."""
+    live_acl, old_acl = own_acl(current), own_acl(wanted)
+    return live_acl == old_acl or acl_marks.only_adds_marks(live_acl, old_acl)
 
 
 def is_same_znode(record: bytes, other: bytes) -> bool:

@@ -90,7 +90,7 @@ def of_far_counters(out_of_reach: Mapping[str, int]) -> str:
     )
 
 
-def _changed_acls(plan: Plan) -> Iterator[tuple[bytes, tuple[Acl, ...], tuple[Acl, ...]]]:
+def changed_acls(plan: Plan) -> Iterator[tuple[bytes, tuple[Acl, ...], tuple[Acl, ...]]]:
     """Yield the path, the old ACL and the new ACL of each existing znode whose ACL changes."""
     for path, current, wanted in plan.changes:
         if current is not None and wanted is not None and own_acl(current) != own_acl(wanted):
@@ -99,7 +99,7 @@ def _changed_acls(plan: Plan) -> Iterator[tuple[bytes, tuple[Acl, ...], tuple[Ac
 
 def _access(plan: Plan) -> list[str]:
     paths_by_acls = defaultdict(list)
-    for path, old, new in _changed_acls(plan):
+    for path, old, new in changed_acls(plan):
         paths_by_acls[old, new].append(path)
     paths_by_effect: defaultdict[str, list[bytes]] = defaultdict(list)
     for (old, new), paths in paths_by_acls.items():
@@ -156,7 +156,7 @@ def affected_ephemerals(plan: Plan) -> dict[EphemeralEffect, list[bytes]]:
     """Return each effect that the plan has on live ephemerals, with their paths."""
     written = [change for change in plan.changes if is_ephemeral(change.current)]
     staying = [*plan.live_ephemerals, *(change.path for change in written if change.wanted is not None)]
-    narrowed = {path for path, old, new in _changed_acls(plan) if not interim_acls.is_within(old, new)}
+    narrowed = {path for path, old, new in changed_acls(plan) if not interim_acls.is_within(old, new)}
     deleted = [change.path for change in written if change.wanted is None]
     keeping_parents = [path for path in staying if parent_of(path) in plan.kept_parents]
     restricted = [path for path in staying if path in narrowed or parent_of(path) in narrowed]

@@ -28,7 +28,7 @@ async def with_cautions(client: Client, plan: Plan) -> Plan:
         limits = await _read(internals.without_chroot(client))
     except errors.NoAuthError:
         unknown = "there are limits that only super may read. If a rate covers these writes, its clients then wait"
-        return plan._replace(cautions=[unknown])
+        return plan._replace(cautions=[*plan.cautions, unknown])
     cautions = []
     for limit in limits:
         if limit.rate is None or limit.target.kind is Kind.SESSION:  # Other clients do not share a session's limit.
@@ -41,7 +41,7 @@ async def with_cautions(client: Client, plan: Plan) -> Plan:
                 f"{condition}these writes use up the rate limit of the {limit.target} for up to {duration_s:,.0f} s."
                 " Its other clients then wait; raise that limit first"
             )
-    return plan._replace(cautions=cautions)
+    return plan._replace(cautions=[*plan.cautions, *cautions])
 
 
 def _requests_below(client: Client, plan: Plan, top: bytes) -> int:

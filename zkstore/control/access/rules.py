@@ -3,7 +3,7 @@
 Invariants:
 
 - An ACL whose digests the server has hidden is never written back. That would lock out all its passwords.
-- A grant never reaches a znode that gives somebody less than its parent does, or once did; see `marks`.
+- A grant never reaches a znode that gives somebody less than its parent does, and no revoke changes that; see `marks`.
 - A `super:` entry is written only where no other remains. It grants nothing, and only super may write it.
 """
 

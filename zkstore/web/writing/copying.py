@@ -25,7 +25,7 @@ from zkstore.model.paths import is_at_or_below, is_reserved, parent_of
 from zkstore.model.record import acl_of, children_ever, czxid_of, stat_of
 from zkstore.model.stat import ZERO_STAT
 from zkstore.net.http import memory
-from zkstore.restoring import executor, logins, planner, preview, refreshing, scheduling, subtrees
+from zkstore.restoring import executor, logins, openings, planner, preview, refreshing, scheduling, subtrees
 from zkstore.restoring.executor import Outcome, Stop
 from zkstore.restoring.planner import Plan, RecordChange, own_acl
 from zkstore.server.runtime import report_thread
@@ -87,10 +87,10 @@ def _with_chosen_acls(
     writer: Writer, top: bytes, target: bytes, wanted: dict[bytes, bytes]
 ) -> tuple[dict[bytes, bytes], Mapping[bytes, int]]:
     """Return the copies with the ACLs that the user has chosen, and the openings that still need a choice."""
-    # A znode that is more open than its parent is so on purpose, but that says nothing about another parent.
-    were_public = {} if parent_of(target) == parent_of(top) else {parent_of(target): acls.ALL}
+    # A copy beside its original is no more open below that parent than the original is, so it needs no choice.
+    old_parents = {} if parent_of(target) == parent_of(top) else {parent_of(target): openings.UNKNOWN_PARENT}
     draft = Plan([RecordChange(path, None, wanted[path]) for path in sorted_in_steps(wanted)], [])
-    chosen = actions.with_chosen_acls(draft, were_public, writer.answers.acls, writer.tree, writer.access)
+    chosen = actions.with_chosen_acls(draft, old_parents, writer.answers.acls, writer.tree, writer.access)
     return {path: record for path, _, record in chosen.changes if record is not None}, chosen.openings
 
 
