@@ -76,7 +76,7 @@ def _class(kind: type, public: list[type], first_classes: dict[tuple[str, ...], 
         if issubclass(kind, BlockingWrapper) and _is_documented_elsewhere(members[name])
     ]
     if shared:
-        yield f"As in `{kind.__name__.removeprefix('Blocking')}`, without `await`: {_listed(shared)}."
+        yield f"These work as in `{kind.__name__.removeprefix('Blocking')}`, but need no `await`: {_listed(shared)}."
     descriptions = {name: _member(kind, name, members[name]) for name in sorted(members.keys() - shared)}
     names_by_class: defaultdict[str, list[str]] = defaultdict(list)
     for name, description in descriptions.items():
@@ -84,7 +84,7 @@ def _class(kind: type, public: list[type], first_classes: dict[tuple[str, ...], 
             names_by_class[first_classes.setdefault((name, *description), kind.__name__)].append(name)
     own_names = names_by_class.pop(kind.__name__, [])
     for other, names in names_by_class.items():
-        yield f"The same as in `{other}`: {_listed(names)}."
+        yield f"These work as in `{other}`: {_listed(names)}."
     for name in own_names:
         yield from (f"### {kind.__name__}.{name}", *descriptions[name])
 

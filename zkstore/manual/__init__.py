@@ -33,10 +33,10 @@ PARTS: Final = {
     "Reference: programs": {
         "clients": "connect with asyncio, trio, threads, kazoo, Java or the shell",
         "frameworks": "use the client in Django, FastAPI, Celery and gunicorn; handle forks and SIGTERM",
-        "push-and-follow": "trials of a push, bad edits and health checks; a follower under systemd or for a container",
-        "keep-copies-current": "unknown keys in settings, reloads of mirrors, formats of services",
+        "push-and-follow": "how a push is tried on hosts; health checks; followers under systemd or in containers",
+        "keep-copies-current": "the detailed rules of settings, mirrors and service discovery",
         "coordinate-workers": "barriers and partitioners; cancellation; the limits of queues",
-        "tune-tests": "the arguments and servers of a sweep; tests that fork or patch",
+        "tune-tests": "options of fault injection and of test servers; tests that fork or patch",
         "http-api": "the requests, statuses and limits of the HTTP API; ETags and waiting",
         "reference": "the Python API of the client and the test servers",
     },
@@ -45,7 +45,7 @@ PARTS: Final = {
         "configuration": "server settings, and the C extension",
         "sizing": "choose the number of servers, and their cores, memory and disk",
         "performance": "throughput and failover times, compared with Apache ZooKeeper",
-        "maintain-service": "what a deploy does; new keys; other kinds of host; Ansible",
+        "maintain-service": "what the service's deploy script does; replace keys; other kinds of host; Ansible",
         "container": "run the image with Docker, Podman, Compose or Kubernetes",
         "ensemble": "run three servers by hand; add, remove or replace a server",
         "security": "log in as the superuser, add users and ACLs, create certificates, enable TLS",
@@ -66,7 +66,7 @@ PARTS: Final = {
     },
     "Reference: data": {
         "recovery": "restore an ensemble or the state of an hour ago; lost servers, data or passwords; failed backups",
-        "analyse-files": "sources and findings; read a running server; repair and compare ZooKeeper's files; SQLite",
+        "analyse-files": "what `zkstore inspect` reads and reports; repair and compare ZooKeeper's files; SQLite",
         "durability": "a server's files, and how it finds and repairs damage",
     },
     "Reference: ZooKeeper": {
@@ -77,7 +77,7 @@ PARTS: Final = {
         "clickhouse": "use zkstore with ClickHouse; move from ZooKeeper or Keeper",
     },
     "Internals": {
-        "architecture": "how the source code is organised, and the path of a write",
+        "architecture": "how the source code is organised; a tour of a write, a snapshot and a follower's catch-up",
         "consensus": "how servers elect a leader, replicate writes and keep sessions alive",
         "formats": "file formats, and which releases can read them",
         "verification": "how zkstore itself is tested: the simulator and the fault tests",

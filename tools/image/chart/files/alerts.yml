@@ -63,7 +63,7 @@ groups:
         annotations:
           summary: "Writes to {{ $labels.job }} fail"
           description: "Writes take seconds or do not commit, or the tree is at its memory limit."
-          action: "Run `zkstore status` on a server, repeatedly if the leader keeps changing. It prints the cause and the remedy."
+          action: "Run `zkstore status` on a server. It prints the cause and the remedy. If the leader keeps changing, run it several times."
 
       - alert: ZkstoreDiskFails
         expr: zkstore_faults{kind="disk"} > 0
@@ -109,7 +109,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Servers of {{ $labels.job }} hold different trees at the same zxid"
-          description: "At least one server has wrong data."
+          description: "The servers' trees differ at the same zxid, so at least one server has wrong data."
           action: "Find the server with `zkstore status`. Stop it, keep its data directory for a bug report, and replace the server: `zkstore manual ensemble`."
 
       - alert: ZkstoreDiffersFromApache
@@ -127,7 +127,7 @@ groups:
         annotations:
           summary: "A server answers at an address that {{ $labels.job }} has taken over from"
           description: "A server answers at one of ZooKeeper's old addresses, so clients may use two different trees."
-          action: "Run `zkstore status`. Stop and disable the side that you have left, and keep its data. See `zkstore manual check-migration`."
+          action: "Run `zkstore status`. Stop and disable the servers that you no longer use, ZooKeeper's or zkstore's, and keep their data. See `zkstore manual check-migration`."
 
       - alert: ZkstoreEndedBroken
         expr: unrecoverable_error_count > 0 and on (job, instance) zkstore_serving
@@ -135,7 +135,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} stopped because an invariant was broken"
           description: "The server found its own state inconsistent, and stopped to protect your data."
-          action: "Run `zkstore verify` on its data directory. Move broken-* out of that directory to clear the alert, and keep it for a bug report."
+          action: "Run `zkstore verify` on its data directory. To clear the alert, move the crash dumps (broken-*) out of that directory. Keep them for a bug report."
 
       - alert: ZkstoreHistoryOverBudget
         # Somewhat more than the budget is usual: what a start needs always stays.
@@ -163,7 +163,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} stalls for {{ $value | humanizeDuration }} at a time"
-          description: "The server pauses, so replies are late and short sessions may expire."
+          description: "The server pauses, so replies are late and sessions with short timeouts may expire."
           action: "Give the server a core of its own. Check for CPU limits and swapping."
 
       - alert: ZkstoreSlowDisk
@@ -172,7 +172,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} takes {{ $value | humanize }} ms to get writes onto its disk"
-          description: "Writes wait for the disk."
+          description: "An fsync takes more than 50 ms on average, and writes wait for it."
           action: "Move other load off that disk, or put dataLogDir on a faster one."
 
       - alert: ZkstoreManyElections
