@@ -277,39 +277,48 @@ class ServerFolders:
         """Update a folder's revocation lists, and return its zoo.cfg with the settings that name them.
 
         If a zoo.cfg lacks these settings, adding them needs a restart. So they are not added until a certificate is
-        revoked or the program is upgraded.
+        revoked or the program is upgraded. They are also held back while an authority in ca.pem has no list, because
+        the server would then refuse all certificates of that authority.
         """
         files = self._files
         where = str(self._files.path / folder / "zoo.cfg")
         for key, path in server_files.list_settings(self._inventory).items():
             name = f"{folder}/{Path(path).name}"
-            present = server_files.value_in(text, where, key)
-            if present is None and not (self._keys.revoked or self.new_units):
+            configured_path = server_files.value_in(text, where, key)
+            if configured_path is None and not (self._keys.revoked or self.new_units):
                 continue
 
             with files.parsing(name, "Move it away, and run this again to get a new one"):
                 lists = certificates.with_list(files.read(name) or b"", self._keys.revocation_list)
-                lacking = certificates.without_list(files.read(f"{folder}/ca.pem") or b"", lists)
+                authorities_without_list = certificates.without_list(files.read(f"{folder}/ca.pem") or b"", lists)
 
-            if present is None and not lacking:
+            if configured_path is None and not authorities_without_list:
                 text = _with(text, key, path)
-                present = path
+                configured_path = path  # From here on, it describes the new zoo.cfg.
                 if name.endswith(QUORUM_LIST):
                     empty_list = self._keys.authority.revocation_list(serials=())
                     files.put(f"{folder}/{EMPTY_LIST}", certificates.with_list(lists, empty_list))
             files.put(name, lists)
-            self.enforces_revocations = self.enforces_revocations and present == path
+            self.enforces_revocations = self.enforces_revocations and configured_path == path
 
-            names_another_file = present not in (None, path)
-            if names_another_file:
-                if self._keys.revoked:
-                    files.warnings.append(
-                        f"{where} has its own {key}. Add {name} to that file, or that server ignores revocations"
-                    )
-            elif lacking and (present or self._keys.revoked):
-                harm = "all its certificates are refused" if present else "that server ignores revocations"
-                files.warnings.append(f"Add the list of {lacking[0]} to {files.path / name}. Until then, {harm}")
+            if configured_path is None or configured_path == path:
+                if authorities_without_list:
+                    self._warn_of_missing_list(name, authorities_without_list[0], is_in_use=configured_path == path)
+            elif self._keys.revoked:
+                files.warnings.append(
+                    f"{where} has its own {key}. Add {name} to that file, or that server ignores revocations"
+                )
         return text
+
+    def _warn_of_missing_list(self, name: str, authority: str, *, is_in_use: bool) -> None:
+        """Warn that the file `name` lacks an authority's list, if that does harm. `is_in_use`: zoo.cfg names it."""
+        if is_in_use:
+            harm = "all its certificates are refused"
+        elif self._keys.revoked:
+            harm = "that server ignores revocations"
+        else:
+            return
+        self._files.warnings.append(f"Add the list of {authority} to {self._files.path / name}. Until then, {harm}")
 
 
 def _replaced(zoo_cfg: str, key: str, value: str) -> str:

@@ -25,22 +25,29 @@ class Folder(NamedTuple):
 
     Attributes:
         wanted: what each znode should hold, parents first.
-        closed: the files that other users may not read, although the umask would let them. The mode of the folder
-            itself does not count here, because every temporary folder is closed.
-        is_closed: whether other users may not enter the folder itself.
+        closed_files: the files that other users may not read, although the umask would let them. The mode of the top
+            folder closes no file, because every temporary folder is closed.
+        is_top_closed: whether other users may not enter the folder itself.
         executables: the files that their owner may execute.
         left_out: the topmost files and folders that are excluded.
     """
 
     wanted: dict[str, Content]
-    closed: frozenset[str]
-    is_closed: bool
+    closed_files: frozenset[str]
+    is_top_closed: bool
     executables: frozenset[str]
     left_out: frozenset[str]
 
     def secrets(self, *, has_login: bool) -> frozenset[str]:
-        """Return the files that must not be published. Without a login, a folder that is closed as a whole has none."""
-        return self.closed if has_login or not self.is_closed else frozenset()
+        """Return the files that must not be published, which are the closed ones.
+
+        There is one exception: a closed top folder, pushed without a login. Tools such as `mktemp` close everything
+        that they make, so there a file's mode is a weak sign of a secret. And a user without a login has no identity
+        to close a znode to, so a refusal would only stop an ordinary push to an open server.
+        """
+        if self.is_top_closed and not has_login:
+            return frozenset()
+        return self.closed_files
 
 
 def read(folder: Path, top: str, txn_bytes_max: int, excluded: Container[str] = ()) -> Folder:
@@ -101,8 +108,8 @@ def _read(folder: Path, top: str, txn_bytes_max: int, excluded: Container[str]) 
     if not any(isinstance(content, bytes) for content in wanted.values()):  # as after a clone without its submodules
         raise ConfigError(f"{folder} has no files, so there is nothing to push")
     files = frozenset(path for path in closed if isinstance(wanted[path], bytes))
-    is_closed = not folder.stat().st_mode & stat.S_IXOTH
-    return Folder(wanted, files, is_closed, frozenset(executables), frozenset(left_out))
+    is_top_closed = not folder.stat().st_mode & stat.S_IXOTH
+    return Folder(wanted, files, is_top_closed, frozenset(executables), frozenset(left_out))
 
 
 def meant_pattern(pattern: str, folder: Path, top: str) -> str | None:

@@ -4,9 +4,14 @@ The new directory has one snapshot, and no log. It holds the newest tree that th
 snapshot plus the txns up to the first flaw in the log. Later txns are applied too, if a digest in the log proves that
 the resulting znodes are correct despite the flaw.
 
-A `PastTree` is a tree that was rebuilt from the files. Its `lacks` describe missing data, and its `damage` says why its
-snapshot could not be read whole. Its `held_zxid` is the newest txn that has left a trace in it, which is beyond its
-`zxid` if clients wrote while the snapshot was taken.
+A `PastTree` is a tree that was rebuilt from the files:
+
+- `lacks` describe missing data, and `snapshot_damage` says why its snapshot could not be read whole.
+- `doubts` are the reasons why clients may have seen another tree: the `lacks`, a fuzzy snapshot, or a wrong digest.
+- `is_proved` means that the server certainly had these znodes. A proved tree still has doubts if txns are missing, but
+  a later digest matches: a digest covers neither sessions nor quotas.
+- `held_zxid` is the newest txn that has left a trace in it. That is beyond its `zxid` if clients wrote while the
+  snapshot was taken.
 """
 
 from collections import Counter
@@ -74,6 +79,7 @@ def repair(
     require_empty(out)
     with gc_paused():
         past = _tree_to_save(source, skips_damage=skips_damage)
+        # Read these two first. They are computed from `lacks`, to which `make_presentable` adds.
         is_proved = past.is_proved
         doubts = past.doubts()
         is_ahead = past.held_zxid > past.zxid
@@ -135,7 +141,8 @@ def _tree_to_save(source: ApacheSource, *, skips_damage: bool) -> PastTree:
         return best
     exact = source.last_exact_tree()
     # A single znode is worth nothing: even a run of zeros in a snapshot parses as a root znode.
-    if exact is None and best.snapshot_damage and not best.txns and len(best.tree.nodes) == 1:
+    has_only_root = not best.txns and len(best.tree.nodes) == 1
+    if exact is None and best.snapshot_damage and has_only_root:
         raise DamageError(
             f"nothing can be saved, because no znode of {best.name} can be read, and no txn follows it",
             where=source.info.path,

@@ -179,7 +179,7 @@ def _is_left_out(state: PeerState, side: dict[int, ForkedPeer]) -> bool:
     # for a peer of the other side. After any other fork, it is left out if the other side holds a quorum of this
     # server's members.
     if any(other.fork.kind is ForkKind.FORCED for other in side.values()):
-        return any(other.theirs and state.forked.waits_for(other) for other in side.values())
+        return any(other.theirs is not None and state.forked.waits_for(other) for other in side.values())
     return (state.local_members or state.config).has_quorum(set(side))
 
 
