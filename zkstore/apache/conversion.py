@@ -107,6 +107,7 @@ def quota_usage(nodes: Mapping[bytes, bytes]) -> dict[bytes, bytes]:
         while above:
             if above in counts:
                 counts[above] += 1
+                # A raw znode begins with its data's length, which is -1 for null.
                 data_bytes[above] += max(int.from_bytes(raw[:4], "big", signed=True), 0)
             above = above.rpartition(b"/")[0]
     return {QUOTA_ROOT + path + STATS_NAME: quotas.usage_text(counts[path], data_bytes[path]) for path in counts}

@@ -136,7 +136,9 @@ def _log_in_as_owner_if_needed(options: argparse.Namespace) -> None:
     """
     given = options.auth
     server_options.log_in_as_owner_by_default(options)
-    if options.auth == given or options.finds_server or options.history or tls_flags.may_request_tls(options):
+    if options.auth == given:  # The owner's login was not added.
+        return
+    if options.finds_server or options.history or tls_flags.may_request_tls(options):
         return
     try:
         with connect_blocking(options.server, read_only=options.allow_stale) as stranger, suppress(ZkStoreError):
@@ -295,7 +297,10 @@ def _write_remote(
 
 
 def _may_be_znode(options: argparse.Namespace) -> bool:
-    """A name with an ending such as .zkb is a file's, so a scheduled backup is never held up by a look at the tree."""
+    """Return whether the user may have given a znode's path as FILE.
+
+    A name with an ending such as .zkb is a file's, so a scheduled backup is never held up by a look at the tree.
+    """
     return not options.keep and not options.file.suffix and znode_slips.may_be_znode(options.file)
 
 

@@ -83,7 +83,8 @@ def _check_mode(parser: Parser, options: argparse.Namespace, *, is_new: bool) ->
         parser.error("--recover finds the hosts in the servers' files; make other changes in a separate run")
     if not is_new or has_ensemble(options.dir):
         _refuse_options_for_new(parser, options)
-    if not (is_new or later or options.recover or options.client or options.alias or options.wheels):
+    has_task = any((is_new, later, options.recover, options.client, options.alias, options.wheels))
+    if not has_task:
         if options.valid_for:
             parser.error("--valid-for is for new certificates; add --renew to replace all, or --client NAME")
         parser.error("name the hosts of a new ensemble, such as zk1 zk2 zk3; or use --add, --client or --renew")

@@ -155,8 +155,11 @@ def _shown_writes(plan: Plan) -> list[Operation]:
 
 
 def _only_concerns_listing(step: Operation) -> bool:
-    was = step.old and step.old.data
-    return step.verb is Verb.SET and (listing.is_listing(was) or (not was and listing.is_listing(step.data)))
+    """Return whether a step replaces a listing, or writes one where there was no value."""
+    if step.verb is not Verb.SET:
+        return False
+    was = None if step.old is None else step.old.data
+    return listing.is_listing(was) or (not was and listing.is_listing(step.data))
 
 
 def _step_text(push: Push, step: Operation) -> str:

@@ -141,7 +141,9 @@ class WatchTable:
 
     def fire(self, event: WatcherEvent, zxid: int) -> None:
         """Deliver an event once to each matching receiver, and remove the one-shot watches that it fires."""
-        if event.path is None or event.type not in _FIRED or (self._set_watches_in_flight and self._is_repeated(event)):
+        if event.path is None or event.type not in _FIRED:
+            return
+        if self._set_watches_in_flight and self._is_repeated(event):
             return
         receivers: set[EventReceiver] = set()
         for kind in _FIRED[event.type]:

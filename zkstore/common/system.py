@@ -521,7 +521,11 @@ def peak_resident_bytes() -> int:
 def raise_open_files_limit() -> None:
     """Raise the soft limit on descriptors as far as the system allows. If that fails, the limit is unchanged."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    candidates = _OPEN_FILES_MAX if hard == resource.RLIM_INFINITY else (hard, min(hard, *_OPEN_FILES_MAX))
+    if hard == resource.RLIM_INFINITY:
+        candidates = _OPEN_FILES_MAX
+    else:
+        fallback = min(hard, *_OPEN_FILES_MAX)  # for a system that rejects its own hard limit
+        candidates = (hard, fallback)
     for wanted in candidates:
         if soft == resource.RLIM_INFINITY or wanted <= soft:
             return
@@ -613,7 +617,7 @@ def parents_of_processes() -> dict[int, int]:
         for folder in PROCESSES.glob("[0-9]*"):
             with suppress(OSError):
                 _, _, after_name = (folder / "stat").read_bytes().rpartition(b")")
-                rows.append([folder.name.encode(), *after_name.split()[:2]])
+                rows.append([folder.name.encode(), *after_name.split()[:2]])  # the pid, the state and the parent's pid
     complete = [row for row in rows if len(row) == 3]
     return {int(pid): int(parent) for pid, state, parent in complete if not state.startswith(b"Z")}  # Z is a zombie.
 

@@ -113,8 +113,8 @@ class FastLeaderElection:
         self._heard: set[int] = set()
         self._is_established = self._is_cut_off = self._has_just_started = False
         self._resend_ms = 0
-        self._resend_due_ms: int | None = None
-        self._finalize_due_ms: int | None = None
+        self._resend_due_ms: int | None = None  # None outside an election
+        self._finalize_due_ms: int | None = None  # None unless a quorum agrees, and the other votes are awaited
 
     @property
     def next_due_ms(self) -> int | None:

@@ -388,7 +388,10 @@ def _claimed(member: ServerLine) -> Iterator[tuple[str, int]]:
         yield address.host.lower(), address.election_port
     has_loopback_address = any(is_loopback(address.host) for address in member.addresses)
     for client in (member.client, member.secure_client):
-        if client and client.host not in WILDCARDS and (has_loopback_address or not is_loopback(client.host)):
+        if client is None or client.host in WILDCARDS:
+            continue
+        # Members on separate machines may each serve clients at the same port of their own loopback.
+        if has_loopback_address or not is_loopback(client.host):
             yield client.host.lower(), client.port
 
 

@@ -129,7 +129,7 @@ class Abstention:
     def __init__(self, settings: PeerSettings) -> None:
         self._settings = settings
         self._duration_ms = settings.tick_ms
-        self._until_ms: int | None = None
+        self._until_ms: int | None = None  # None if this server has not failed since there last was a leader
         self._announce_ms = 0
 
     def begin(self, running_ms: int) -> None:

@@ -161,7 +161,8 @@ class AdminClient:
         if isinstance(port, str):
             raise AdminError(port)
         status, content = self.fetch(port, f"/commands/{command}", None if body is None else json.dumps(body))
-        if status in _DENIED and not port.token and (self.login or b"").startswith(b"digest super:"):
+        has_used_password = not port.token and (self.login or b"").startswith(b"digest super:")
+        if status in _DENIED and has_used_password:
             raise AdminError(WRONG_PASSWORD)
         return _fields(status, content)
 

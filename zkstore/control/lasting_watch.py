@@ -135,7 +135,9 @@ class LastingWatch:
             stat = await self._client.exists(self._top)
         except NoAuthError:
             return False
-        return not await self._is_too_large() if self._is_recursive else not (stat and stat.num_children)
+        if self._is_recursive:
+            return not await self._is_too_large()
+        return stat is None or not stat.num_children
 
     async def _follow_mirror(self) -> None:
         """Tell a mirror's changes until it holds too much or too little. Then the persistent watch takes over."""
@@ -215,7 +217,8 @@ class LastingWatch:
         return top is not None and bool(top.stat.num_children or top.stat.pzxid > max(start_zxid, top.stat.czxid))
 
     async def _tell_change(self, change: Change) -> None:
-        kind, path, (data, stat), zxid = change[:4]
+        kind, path, zxid = change.kind, change.path, change.zxid
+        data, stat = change.znode
         has_event = await self._tell_events_before(change)
         is_by_acl = not has_event and change.is_exact and self._events.has_all(self._client.connections, zxid)
         if path != self._top and not self._is_recursive:

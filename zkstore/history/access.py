@@ -169,7 +169,7 @@ class HistoryAccess(NamedTuple):
         """
         passed: list[bytes] = []  # These parents are readable if all the remaining ancestors are.
         is_found = True
-        while is_found and path not in (top, ROOT):
+        while path not in (top, ROOT):
             if not tree.is_now and not self.may_list_child(tree.zxid, current_of(path)):
                 is_found = False
                 break
@@ -182,6 +182,7 @@ class HistoryAccess(NamedTuple):
                 self.read_record(tree, path, current_of)
             except NoNodeError, NoAuthError:
                 is_found = False
+                break
         open_parents.update(dict.fromkeys(passed, is_found))
         return is_found
 

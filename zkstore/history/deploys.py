@@ -34,8 +34,9 @@ def pushed_header(part: Txn) -> Header | None:
     if isinstance(part, SetDataTxn):
         with suppress(listing.ListingVersionError):
             found = listing.parse("", part.data)
-            if found and found.header and found.header.zxid is None and found.header.version == part.version:
-                return found.header
+            header = None if found is None else found.header
+            if header is not None and header.zxid is None and header.version == part.version:
+                return header
     return None
 
 
@@ -44,8 +45,9 @@ def _named_fleet(txn: Txn) -> tuple[str, int] | None:
     if isinstance(txn, SetDataTxn) and pushed_header(txn) is None:
         with suppress(listing.ListingVersionError):
             found = listing.parse("", txn.data)
-            if found and found.header and found.header.group and found.header.wait is not None:
-                return found.header.group, found.header.wait
+            header = None if found is None else found.header
+            if header is not None and header.group and header.wait is not None:
+                return header.group, header.wait
     return None
 
 

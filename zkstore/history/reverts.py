@@ -92,7 +92,7 @@ class _Search:
         return None
 
     def _may_compare(self, back_to_zxid: int, then: _Records, after: _Records) -> bool:
-        """That two values are equal tells something of both."""
+        """Return whether the caller may read both versions of each file, since equality tells something of both."""
         compared = (path for path in then if then[path] and after[path])
         return all(self._is_visible(back_to_zxid, path) and self._is_visible(self._zxid, path) for path in compared)
 

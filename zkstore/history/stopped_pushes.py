@@ -129,7 +129,10 @@ class OfferSearch:
 
 
 def _offer_in(zxid: int, txn: Txn) -> Offer | None:
-    """Hosts may be able to write a record too, so only a txn that also sets a folder above each change counts."""
+    """Return the offer that a txn makes for a trial, if it makes one.
+
+    Hosts may be able to write a record too, so only a txn that also sets a folder above each change counts.
+    """
     if not deploys.is_offer(txn):
         return None
     written = {part.path: part.data for part in parts_of(txn) if isinstance(part, CreateTxn | SetDataTxn)}

@@ -159,13 +159,13 @@ class BackwardScan:
         self._origins = trees.origins
         self._end = trees.end_zxid if not before else trees.resolve(before) - 1
         self._txns_max = txns_max
-        self._passed: list[Segment] = []
+        self._scanned_segments: list[Segment] = []
         self.last = self._end + 1
 
     def __iter__(self) -> Iterator[tuple[int, txns.Txn]]:
         count = 0
         for segment in self._source.segments_back(self._end):
-            self._passed.append(segment)
+            self._scanned_segments.append(segment)
             for zxid, txn in reversed(list(enumerate(segments_.txns(segment), segment.first_zxid))):
                 if zxid <= self._end:
                     self.last = zxid
@@ -178,7 +178,7 @@ class BackwardScan:
         """Go back as far as iterating would, without decoding the txns."""
         left = self._txns_max
         for segment in self._source.segments_back(self._end):
-            self._passed.append(segment)
+            self._scanned_segments.append(segment)
             next_zxid = min(segment.last_zxid, self._end) + 1
             self.last = max(segment.first_zxid, next_zxid - left)
             left -= next_zxid - self.last
@@ -192,7 +192,9 @@ class BackwardScan:
 
     def origins(self, session_ids: set[int]) -> OriginNotes:
         """Return where these sessions wrote from, using the origin records of the scanned and some older segments."""
-        return self._origins.find(self._source, self._passed, session_ids) if session_ids else OriginNotes(wanted=())
+        if not session_ids:
+            return OriginNotes(wanted=())
+        return self._origins.find(self._source, self._scanned_segments, session_ids)
 
 
 class BackwardEventFilter:
@@ -202,7 +204,7 @@ class BackwardEventFilter:
         self._access = access
         self._trees = trees
         self._end_zxid = end_zxid
-        self._passed: set[bytes] = set()  # the paths of the setACLs that the scan has stepped back over
+        self._passed_paths: set[bytes] = set()  # the paths of the setACLs that the scan has stepped back over
         self._acls: dict[bytes, tuple[Acl, ...]] = {}
 
     def step_back(self, txn: txns.Txn) -> None:
@@ -210,7 +212,7 @@ class BackwardEventFilter:
         for part in txns.parts_of(txn):
             if isinstance(part, txns.SetAclTxn):
                 self._acls.pop(part.path, None)
-                self._passed.add(part.path)
+                self._passed_paths.add(part.path)
 
     def is_visible(self, zxid: int, path: bytes) -> bool:
         """Return whether the caller may learn that the current txn changed a znode."""
@@ -218,7 +220,7 @@ class BackwardEventFilter:
 
     def _past_acl(self, zxid: int, path: bytes) -> tuple[Acl, ...] | None:
         """Return a znode's ACL at `zxid`, or None if no later txn has set it."""
-        if path not in self._passed and path not in self._acls_set_later:
+        if path not in self._passed_paths and path not in self._acls_set_later:
             return None
         if path not in self._acls:
             past_record = None

@@ -36,7 +36,7 @@ class Acceptor:
         self._log_prefix = log_prefix
         self._failpoint = failpoint
         self._listeners: dict[int, Listener] = {}
-        self._resume_ms: int | None = None
+        self._resume_ms: int | None = None  # when the pause in accepting ends; None if there is no pause
         self._log_throttle = LogThrottle(_LOG_INTERVAL_MS)
 
     @property

@@ -33,7 +33,8 @@ def set_aside(root: Path, log_directory: Path | None) -> list[str]:
         former and history_archive.unfinished_move(place) and file_status.exists(former / "log")
     )
     # By naming the dataDir itself as the log directory, the user confirms that the log is lost.
-    if history_archive.has_data(place) and not has_log and (log_directory is None or place.log_root != place.root):
+    is_loss_confirmed = log_directory is not None and place.log_root == place.root
+    if history_archive.has_data(place) and not has_log and not is_loss_confirmed:
         raise ZkStoreError(
             f"there is no log in {place.log_root}. Give the server's dataLogDir as --log-directory, or give {root}"
             " itself if the log is lost"

@@ -28,7 +28,7 @@ class TokenBucket:
         new_weight = settings.throttle_new_weight if settings.throttle_weighs else 1
         self._capacity = settings.throttle_tokens * new_weight
         self._fill_count = settings.throttle_fill_count * new_weight
-        self._filled_ms: int | None = None
+        self._filled_ms: int | None = None  # when tokens were last added; None before the first use
         self._frozen_until_ms = 0
 
     def take(self, now_ms: int, *, is_renewed: bool = False, is_local: bool = False) -> bool:

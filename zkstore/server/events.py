@@ -25,7 +25,7 @@ class Events:
 
     def __init__(self) -> None:
         self.recent: deque[dict[str, Any]] = deque(maxlen=_KEPT)
-        self._served_epoch: int | None = None
+        self._served_epoch: int | None = None  # the last epoch in which this server has served; None if it never has
         self._lost: tuple[int, str] | None = None  # when this server has stopped serving, and why
 
     def on_recovered(self, logger: logging.Logger, store: Store, recovered: Recovered, took_ms: float) -> None:

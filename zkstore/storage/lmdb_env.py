@@ -62,7 +62,8 @@ class Environment:
     Args:
         shared: views and batches may run concurrently, as in the log. Otherwise only one caller at a time may use
             the environment, as with the checkpoint and snapshots.
-        checks_pages: check the file's structure before LMDB opens it; see `structure`.
+        checks_pages: check the file's structure before LMDB opens it; see `structure`. Such a file may yet be rejected,
+            so it gets new databases only if it has none, and `close` extends it only after a batch.
         syncs_batches: fsync each batch. Otherwise the caller must call `sync` to make its writes durable.
 
     Attributes:
@@ -227,7 +228,7 @@ class Environment:
 
     def _readers_excluded(self) -> AbstractContextManager[None]:
         """Return a context manager that closes all views and keeps readers out."""
-        return nullcontext() if self._views is None else self._views.none()
+        return nullcontext() if self._views is None else self._views.without_readers()
 
     @property
     def map_bytes(self) -> int:
@@ -433,7 +434,7 @@ class _ReadViews:
         self._newest = self._begin()
 
     @contextmanager
-    def none(self) -> Iterator[None]:
+    def without_readers(self) -> Iterator[None]:
         """Keep readers out for the duration of the block. No batch may be open."""
         with self._lock:
             self._switch_to_newest().abort()

@@ -427,10 +427,10 @@ class Log(Appender, MetadataTable):
     def _chain(self, after_zxid: int, slice_bytes: int) -> Iterator[Segment]:
         """Implement `read`. A concurrent flush is safe, because segments reach the table before leaving `unflushed`."""
         previous: SegmentEnd | None = None
-        is_over = False
-        while not is_over:
-            is_over = True
-            unflushed = self.unflushed
+        may_have_more = True
+        while may_have_more:
+            may_have_more = False
+            unflushed = self.unflushed  # Take it before the table is read, or a segment could move there unseen.
             for segment in chain(self._table.read(after_zxid, slice_bytes), unflushed):
                 if previous is not None and segment.last_zxid <= previous.zxid:
                     continue
@@ -441,7 +441,7 @@ class Log(Appender, MetadataTable):
                 previous = SegmentEnd(segment.last_zxid, segment.crc)
                 if segment.last_zxid > after_zxid:
                     after_zxid = segment.last_zxid
-                    is_over = False  # More may be appended while the caller handles this segment.
+                    may_have_more = True  # More may be appended while the caller handles this segment.
                     yield segment
 
 

@@ -56,7 +56,7 @@ def with_original_line_ends(original: str, edited: str) -> str:
     """Restore the line ends that a browser's text field has normalised. A new line gets the most common one."""
     parts = _LINE_END.split(original)
     old_ends = parts[1::2]
-    usual = Counter(old_ends or ["\n"]).most_common(1)[0][0]
+    [(usual, _)] = Counter(old_ends or ["\n"]).most_common(1)
     lines = edited.split("\n")
     ends = [*old_ends, usual]
     new_ends: list[str] = []
@@ -74,7 +74,9 @@ def _comparable(was: bytes, now: bytes) -> tuple[list[str], list[str]]:
         if old != new:
             if ("\r" in old) != ("\r" in new):  # Otherwise lines would differ invisibly.
                 old, new = old.replace("\r", "␍"), new.replace("\r", "␍")
-            return old.split("\n") if old else [], new.split("\n") if new else []
+            old_lines = old.split("\n") if old else []
+            new_lines = new.split("\n") if new else []
+            return old_lines, new_lines
     return _hex(was), _hex(now)
 
 
@@ -138,7 +140,9 @@ def _shorten_long_lines(hunk: line_diff.Hunk, old: list[str], new: list[str]) ->
 
 def _excerpts(words: list[str], spans: list[range]) -> str:
     text = " … ".join("".join(words[span.start : span.stop]) for span in spans)
-    return f"{'… ' if spans[0].start else ''}{text}{' …' if spans[-1].stop < len(words) else ''}"
+    before = "… " if spans[0].start > 0 else ""
+    after = " …" if spans[-1].stop < len(words) else ""
+    return before + text + after
 
 
 def _cut(line: str, characters_max: int) -> str:

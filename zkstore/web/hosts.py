@@ -53,7 +53,10 @@ def fleet_at(reader: UserView, path: bytes) -> Fleet | None:
 
 
 def _is_in_folder(reader: UserView, path: bytes, above: _Znodes) -> bool:
-    """Followers take whatever anybody has written into a folder, except ephemerals and what is below a pushed file."""
+    """Return whether the followers of a pushed folder above `path` get that znode.
+
+    They take whatever anybody has written into a folder, except ephemerals and what is below a pushed file.
+    """
     own = _readable(reader, path)
     if not own or any(stat.ephemeral_owner for _, stat in own.values()):
         return False
@@ -67,7 +70,10 @@ def _is_in_folder(reader: UserView, path: bytes, above: _Znodes) -> bool:
 
 
 def _listings_among(reader: UserView, paths: tuple[bytes, ...]) -> Iterator[tuple[str, tuple[bytes | None, Stat]]]:
-    return (each for path in paths for each in _readable(reader, path).items() if listing.is_listing(each[1][0]))
+    for path in paths:
+        for name, (data, stat) in _readable(reader, path).items():
+            if listing.is_listing(data):
+                yield name, (data, stat)
 
 
 def state(reader: UserView, path: bytes) -> HostsState | None:

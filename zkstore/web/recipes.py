@@ -97,7 +97,8 @@ def at_znode(reader: UserView, path: bytes, moment: str, rows: int) -> dict[str,
     record = reader.record(tree, path)  # Raises unless the znode exists and the user may read it.
     found = {"zxid": zxids.text(tree.zxid), "use": _recipe_at(reader, tree, path, min(rows, ROWS_MAX), Filter())}
     session_id = records_.stat_of(record).ephemeral_owner
-    if session_id and reader.sees_sessions and reader.trees.is_live and not moment:
+    is_now = reader.trees.is_live and not moment
+    if session_id and reader.sees_sessions and is_now:
         return {**found, "owner": {"session": hex_text(session_id)}}
     return found
 

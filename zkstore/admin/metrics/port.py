@@ -53,8 +53,9 @@ async def opened(config: Config, names: Collection[str]) -> AsyncIterator[Callab
 
 def _configured_ports(config: Config) -> list[tuple[int, Encryption]]:
     plain, secure = config.metrics_port, config.metrics_secure_port
-    # If `metrics_enabled` is not set, naming a port switches the metrics on.
-    if config.metrics_enabled is False or (config.metrics_enabled is None and plain is None and secure is None):
+    names_a_port = plain is not None or secure is not None
+    is_enabled = names_a_port if config.metrics_enabled is None else config.metrics_enabled
+    if not is_enabled:
         return []
     if secure is None:
         return [(DEFAULT_METRICS_PORT if plain is None else plain, Encryption.NONE)]

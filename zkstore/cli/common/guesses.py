@@ -106,7 +106,8 @@ def for_command(typed: Sequence[str], commands: Mapping[str, str], shell_command
     if hint := _look_up(guess, _two_words):
         return hint
     has_version = "v" in guess.options  # zkCli.sh's `set -v` and `delete -v`
-    if name in shell_commands and name not in commands and (has_version or name not in HINTS):
+    is_only_in_shell = name in shell_commands and name not in commands
+    if is_only_in_shell and (has_version or name not in HINTS):
         return f"It is a command of the shell:\n{_respelled(guess, ['shell', name])}"
     if hint := _look_up(guess, _any_phrase):
         return hint
@@ -199,7 +200,8 @@ def _read_option(guess: _Guess, option: re.Match[str], left: list[str]) -> None:
     else:
         guess.options[name] = value
         guess.rest += [option[0], *taken]
-        if not value and name not in _FLAGS and left and not left[0].startswith(("/", "-")):
+        may_lack_value = not value and name not in _FLAGS
+        if may_lack_value and left and not left[0].startswith(("/", "-")):  # The next word may be its value.
             guess.is_ambiguous = True
 
 

@@ -41,16 +41,20 @@ def from_arguments(options: argparse.Namespace) -> TlsOptions:
         if options.properties is None
         else client_properties.read(options.properties)
     )
-    is_on = given.secure
-    names_store = given.key_store or given.trust_store
-    if options.tls or options.ca or options.cert or options.key or (is_on is None and names_store):
-        is_on = True
+    has_option = bool(options.tls or options.ca or options.cert or options.key)
+    names_store = given.key_store is not None or given.trust_store is not None
+    if given.secure is None:
+        is_on = has_option or names_store
+        silent_file = None if is_on else options.properties
+    else:
+        is_on = has_option or given.secure
+        silent_file = None
     if options.ca:
         given = given._replace(trust_store=NamedFile(options.ca, "--ca"))
     if options.cert:
         given = given._replace(key_store=NamedFile(options.cert, "--cert"))
     key_file = NamedFile(options.key, "--key") if options.key else None
-    return TlsOptions(bool(is_on), given, key_file, options.properties if is_on is None else None)
+    return TlsOptions(is_on, given, key_file, silent_file)
 
 
 def make_context(options: TlsOptions) -> ssl.SSLContext | None:

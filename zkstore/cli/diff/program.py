@@ -248,7 +248,8 @@ def _print(
     counts = dict.fromkeys(SIGNS, 0)
     progress = progress_to_stderr("zkstore diff")
     is_path_reserved = is_reserved(path)
-    has_ephemerals = options.ephemerals or options.stat or (before.zxid is not None and before.zxid == after.zxid)
+    is_same_zxid = before.zxid is not None and before.zxid == after.zxid
+    has_ephemerals = options.ephemerals or options.stat or is_same_zxid
     has_kinds = before.has_kinds and after.has_kinds
     has_digests = before.has_digests and after.has_digests
     skipped: list[bytes] = []  # the ephemerals that differ, but are left out of the comparison

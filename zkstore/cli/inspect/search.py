@@ -63,7 +63,10 @@ def _print_count(context: Context, matches: Iterator[object]) -> int:
 
 
 def _search_history(context: Context, matches: Matches) -> int:
-    """The cursor is the number of matches on the earlier pages, because one txn may have many."""
+    """Print a page of the matches among the history's writes, and return the exit status.
+
+    The cursor is not a zxid, but the number of matches on the earlier pages, because one txn may have many.
+    """
     source, options, screen = context.source, context.options, context.screen
     if not (options.after or "0").isdecimal():
         raise StorageError(f"--after {options.after!r} is no cursor of a search with --history")

@@ -47,8 +47,9 @@ def run(context: Context) -> int:
     newest: deque[str] = deque(maxlen=_NEWEST_MAX)
 
     for row in rows_of(source, after_zxid, source.resolve_or_newest(options.at)):
+        is_page_full = not wants_newest and limit is not None and count >= limit
         # The cursor is a zxid, so a page must not end between two rows with the same one.
-        if not wants_newest and limit is not None and count >= limit and row["zxid"] != cursor:
+        if is_page_full and row["zxid"] != cursor:
             context.print_next_page_hint(cursor)
             return 0
         if screen.is_json:

@@ -175,7 +175,8 @@ class LiveShell(Shell):
             self._given_up_s = trio.current_time() + client.timeout_ms / 1000 if is_waiting else inf
             self._command_scope.deadline = self._given_up_s
             block = formatting.state_text(state)
-            if self.prints_states and self.prints_watches and not self.settings.as_json and block:
+            shows_states = self.prints_states and self.prints_watches and not self.settings.as_json
+            if shows_states and block:
                 print(block, flush=True)
 
     def _event(self, event: WatchEvent) -> None:

@@ -164,7 +164,10 @@ def _lines(use: DetectedRecipe, rows: int | None) -> Iterator[str]:
     """
     yield escape_line(f"{use.path}: {use.recipe} ({use.style}); {use.summary}")
     is_service = use.participants[0].instance is not None
-    head = ["STATE", "ADDRESS" if is_service else "NAME", "SESSION", "SINCE", "DETAILS" if is_service else "FENCE"]
+    if is_service:
+        head = ["STATE", "ADDRESS", "SESSION", "SINCE", "DETAILS"]
+    else:
+        head = ["STATE", "NAME", "SESSION", "SINCE", "FENCE"]
     table = [head, *([escape_line(cell) for cell in _cells(each)] for each in use.participants[:rows])]
     widths = [min(_PADDED_MAX, max(map(len, column))) for column in zip(*table, strict=True)]
     for row in table:

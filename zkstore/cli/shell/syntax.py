@@ -165,13 +165,14 @@ class Command(NamedTuple):
             is_unknown = name.startswith("--") and name not in (*self.flags, *self.value_options, *arities)
             # A script's `put /a "$VALUE"` must never name a server or a file, so there only a bare option counts.
             may_be_data = word_count == self.binary_word and FILE not in own
+            is_for_program = (bool(equals) and name in arities) or (takes_unknown and is_unknown)
             if argument == "--":
                 own += [argument, *rest]
             elif argument in self.value_options or argument in self.list_options:
                 own += [argument, *islice(rest, 1)]
             elif argument in arities:
                 others += [argument, *islice(rest, arities[argument])]
-            elif not may_be_data and ((equals and name in arities) or (takes_unknown and is_unknown)):
+            elif is_for_program and not may_be_data:
                 others.append(argument)
             else:
                 own.append(argument)

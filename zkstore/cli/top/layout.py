@@ -266,7 +266,8 @@ def _target(row: Row, width: int | None = None, *, has_operation: bool = True) -
     operation = row["operation"] or ""
     path = row["path"] or ""
     text = f"{operation} {path}".strip()
-    if path and (not has_operation or (width is not None and _width(text) > width)):
+    is_too_wide = width is not None and _width(text) > width
+    if path and (not has_operation or is_too_wide):
         text = path
     return text if width is None else fit(text, width)
 

@@ -171,9 +171,10 @@ class Claim:
                 return is_turn and self._is_wanted
             if self._proof is not None and not self._proof.has_fired:
                 await self._sleep()
+            has_proof = self._proof is not None and self._proof.has_fired
             # After a reconnect the proof does not count. The server sends the missed events in no particular order, so
             # our own znode may have been deleted first.
-            if self._proof and self._proof.has_fired and self._is_wanted and connection == session.connections:
+            if has_proof and self._is_wanted and connection == session.connections:
                 # There was no listing, so check that our znode still exists.
                 return await self._watch(self._znode.path)
         return False

@@ -208,8 +208,12 @@ class DeployTarget:
 
         async def read(ops: Operations) -> PushedVersion | None:
             parent = await ops.get(parent_of(path))
-            now = await ops.exists(path) if listing.is_listing(parent[0]) else None
-            if now is None or now.mzxid != znodes[path][1].mzxid:
+            parent_data, _ = parent
+            now = await ops.exists(path) if listing.is_listing(parent_data) else None
+            if now is None:
+                return None
+            _, stat = znodes[path]
+            if now.mzxid != stat.mzxid:
                 return None
             return Listings({parent_of(path): parent, path: znodes[path]}).version_at(path)
 

@@ -369,7 +369,7 @@ class _StreamSource(_Source):
             if kind == wire.REPLACED:
                 entries.append([*entry, {}])  # This dict collects the ROWS that follow.
             elif kind == wire.ROWS:
-                replaced_rows = entries[-1][4]
+                replaced_rows = entries[-1][4]  # the dict that was appended to the last REPLACED
                 replaced_rows.update(copy.rows(paths=entry[1], images=entry[2]))
             else:
                 entries.append(entry)
@@ -414,7 +414,7 @@ class _WatchSource(_Source):
         self._children: dict[str, set[str]] = {path: set() for path in updater.copy.znodes}
         for path in updater.copy.znodes.keys() - {updater.copy.top}:
             self._children[parent_of(path)].add(path)
-        self._consistent_zxid: int | None = None
+        self._consistent_zxid: int | None = None  # the zxid at which `_found` is consistent; None while reads are due
         self._unpolled: list[str] = []  # the paths that the current round of polls has yet to check
         self._polled_s = anyio.current_time()
         self._checked_zxid = -1  # the updater's `checked_zxid`, once `_found` is published

@@ -130,7 +130,7 @@ class QueueItem(Held):
         self.tries = found.tries + 1
         self._failure: BaseException | None = None
         self._is_requeued = False
-        self._requeue_ms: float | None = None
+        self._requeue_ms: float | None = None  # None stands for the queue's `retry_delay_ms`.
 
     def requeue(self, *, delay_ms: float | None = None) -> None:
         """Have the item returned to the queue when the block ends, with or without an exception.

@@ -136,7 +136,7 @@ class Cursor:
     ) -> Cursor:
         """Build a cursor from the children and Stat of `items`, the claimed items, and the result of `read_delays`."""
         numbers = oldest_first(names, ITEM)
-        free: list[list[int]] = []
+        free: list[list[int]] = []  # runs of consecutive numbers, each as [first, last]
         for name, number in numbers.items():
             if name not in claimed and name not in delays:
                 if free and free[-1][1] + 1 == number:

@@ -175,6 +175,7 @@ class ItemSearch:
         # a stale cursor could hide a free item.
         if waits:
             self._direct_check_at_s = (now_s + anyio.current_effective_deadline()) / 2
+        # How the last take went: whether it waited for an item, and whether other consumers were waiting.
         was_idle = consumer.was_idle
         had_others = consumer.had_others
         consumer.was_idle = consumer.had_others = False  # These values remain if no item comes.
@@ -197,13 +198,13 @@ class ItemSearch:
             was_idle = found is None
 
         had_others, fence = await self._wait_until_first(waits=waits, is_idle=was_idle, expects_others=had_others)
-        was_idle = False
+        has_waited_for_item = False
         if self._is_first and waits:
-            was_idle, fence = await self._wait_for_item()
+            has_waited_for_item, fence = await self._wait_for_item()
         elif self._is_first:
             fence = await self._claim_any(self.cursor)
         if fence is not None:
-            consumer.was_idle = was_idle
+            consumer.was_idle = has_waited_for_item
             consumer.had_others = had_others
         return fence
 

@@ -55,7 +55,10 @@ class ReportZnode(Registration):
 
     @override
     async def _make_parent(self, ops: Operations) -> None:
-        """A plain registration would bring back a deleted group, and even the chroot, with the report's own ACL."""
+        """Create the group by the rules for groups.
+
+        A plain registration would bring back a deleted group, and even the chroot, with the report's own ACL.
+        """
         await _make_group(ops, self._group, self._followed)
 
 
@@ -91,7 +94,10 @@ async def _make_group(client: Operations, group: str, followed: str) -> None:
 
 
 async def _may_be_closed(client: Operations, followed: str) -> bool:
-    """A path that is not there yet may get any ACL. But a target without a login expects an open one."""
+    """Return whether the followed path is closed, or may be once it exists.
+
+    A missing path may get any ACL, so it counts as closed if the target has a login. One without expects an open path.
+    """
     nearest = await _nearest_existing(client, followed)
     if group_acls.is_closed(await new_acls.acl_of(client, nearest)):
         return True

@@ -118,7 +118,9 @@ def _object(value: object, what: str) -> dict[str, Any]:
 
 
 def _shard(value: object) -> int | None:
-    if value is None or (isinstance(value, int) and not isinstance(value, bool) and abs(value) <= _INT_MAX):
+    if value is None:
+        return None
+    if isinstance(value, int) and not isinstance(value, bool) and abs(value) <= _INT_MAX:
         return value
     raise ValueError(f"shard must be a whole number of 32 bits, not {value!r:.60}")
 

@@ -213,7 +213,10 @@ class Connector:
         session = self._session
         life = session.life
         seen_zxid = session.last_zxid
-        if life is None or life.failure is not None or life.time_left_s or not seen_zxid or not self._seen_writable:
+        if life is None or life.failure is not None:
+            return
+        is_past_deadline = not life.time_left_s
+        if not is_past_deadline or not seen_zxid or not self._seen_writable:
             return
         async with aclosing(ServerConnection(await dial(address))) as connection:
             response, _ = await shake_hands(connection, self.connect_request(seen_zxid=0))

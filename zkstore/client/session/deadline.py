@@ -91,7 +91,7 @@ class Deadline:
         self.timeout_s = timeout_s
         self.heard_s = sent_s
         self._unconfirmed = [_Unconfirmed(reported_s=sent_s, sent_s=sent_s)]
-        self.written_s = float("-inf")
+        self.written_s = float("-inf")  # This makes the next no-op write due as early as possible.
         self._update()
 
     def on_reply(self, sent_s: float, now_s: float) -> None:
@@ -170,7 +170,7 @@ def is_committed(frame: bytes) -> bool:
     A failed multi has code 0 in its header, even if the session has expired, so its results must be checked. A no-op
     write that fails with NoAuth still counts as accepted.
     """
-    if not frame.startswith(jute.NULL, _REPLY_HEAD_BYTES):  # the type of the first result; -1 is an error
+    if not frame.startswith(jute.NULL, _REPLY_HEAD_BYTES):  # The first result's type is not -1 (NULL), an error.
         return True
     results = MultiResponse.decode(Reader(frame, _REPLY_HEAD_BYTES)).results
     return any(result.code == NoAuthError.code for result in results)

@@ -45,7 +45,7 @@ class TlsFiles:
 
 def _key_file(path: Path) -> KeyFile:
     def refuse() -> str:
-        """A library must not prompt, and a profile has no setting for a password."""
+        """Raise instead of returning a password. A library must not prompt, and a profile has no setting for one."""
         raise ConfigError(f"{path}: encrypted; give a PEM file without a password")
 
     return KeyFile(path, str(path), refuse, password_name="", has_password=False)

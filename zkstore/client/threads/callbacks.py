@@ -77,7 +77,7 @@ class CallbackQueue:
         try:
             while True:
                 change = self._change.next
-                is_closed = self._is_closed
+                is_closed = self._is_closed  # Read it first, so that no call that arrived before the close is missed.
                 self._sort_arrivals()
                 if self._feeds:
                     self._take_turn()

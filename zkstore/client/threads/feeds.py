@@ -107,7 +107,7 @@ class BlockingWatch(BlockingFeed[WatchEvent]):
         deadline = deadline_in(timeout_ms)
         while True:
             arrival = self._arrival.next
-            is_closed = self.closed
+            is_closed = self.closed  # Read it first, so that no event that arrived before the close is missed.
             with suppress(IndexError):
                 return self._events.popleft()
             if is_closed:

@@ -23,7 +23,7 @@ class _Call:
 
     def __init__(self, partition: str | int) -> None:
         self.partition = partition
-        self.thread: int | None = None
+        self.thread: int | None = None  # the id of the thread that runs the call; None until it starts
         self.settled = ThreadLatch()
 
 

@@ -63,12 +63,14 @@ class BlockingWrapper[A]:
 
     @property
     def _loop(self) -> LoopThread:
+        """`_loop_thread`, which a forked child first replaces with its own."""
         if self._loop_thread.is_inherited:
             self._recreate_after_fork()
         return self._loop_thread
 
     @property
     def _inner(self) -> A:
+        """`_object`, the async object, which a forked child first replaces with its own."""
         if self._loop_thread.is_inherited:
             self._recreate_after_fork()
         return self._object

@@ -150,13 +150,14 @@ class Discovery:
         """Return the kind of quorum that has joined, or None if there is none yet."""
         core = self._core
         enrolments = self._enrolments()
-        if core.has_quorum({server_id for server_id, known in enrolments.items() if known == ENROLLED}):
+        if core.has_quorum({server_id for server_id, state in enrolments.items() if state == ENROLLED}):
             return QUORUM
-        known = set(enrolments.values())
-        if core.voters <= enrolments.keys() and LOST not in known:
+        states = set(enrolments.values())
+        if core.voters <= enrolments.keys() and LOST not in states:
             return EVERYBODY
         has_waited = core.running_ms - self._since_ms >= core.settings.founding_ms
-        if known == {FRESH} and has_waited and not core.established_peers and core.has_quorum(set(enrolments)):
+        are_all_fresh = states == {FRESH} and not core.established_peers
+        if are_all_fresh and has_waited and core.has_quorum(set(enrolments)):
             return FOUNDING
         return None
 
@@ -250,7 +251,7 @@ class Discovery:
             self._acks.add(self._core.server_id)
         for handle in list(self._handles.values()):
             if handle.stage == JOINED:
-                self.send_new_epoch(handle)
+                self.send_new_epoch(handle)  # The result is not needed: a learner that gets a Refusal disconnects.
         self._count()
 
     def resume(self) -> None:

@@ -139,7 +139,8 @@ class DiskMonitor:
             self._slow_ms += min(passed_ms, core.settings.ping_ms)
         blocks_writes = core.disk_wait_ms >= STALLED_DISK_MS and not self._broadcast.has_room
         stands_still = min(self._slow_ms, core.disk_wait_ms) >= core.settings.sync_ms
-        if (self._slow_ms >= self._patience_ms and core.keeps_connections) or blocks_writes or stands_still:
+        is_slow_for_long = self._slow_ms >= self._patience_ms
+        if (is_slow_for_long and core.keeps_connections) or blocks_writes or stands_still:
             self._slow_ms = 0
             core.log(
                 f"this server hands over its leadership, because its disk is slow: a write takes {latency_ms} ms or"

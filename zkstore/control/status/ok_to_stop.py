@@ -20,7 +20,8 @@ def verdict(surveyed: Survey, wanted: str) -> Verdict:
     if is_ok and surveyed.contradictions:
         is_ok = False
         reason = surveyed.contradictions[0]
-    return Verdict(is_ok, f"{'ok' if is_ok else 'not ok'} to stop {servers_text(ids) if ids else wanted}: {reason}")
+    servers = servers_text(ids) if ids else wanted
+    return Verdict(is_ok, f"{'ok' if is_ok else 'not ok'} to stop {servers}: {reason}")
 
 
 def _server_id(surveyed: Survey, name: str) -> int:

@@ -90,8 +90,10 @@ def contents_of(znodes: Mapping[str, Znode], top: str, *, is_file: bool, offered
         values = _after_push(values, top, offered)
     prefix = child_of(top, "")
     files = {_file_path(path, path.removeprefix(prefix)): data for path, data in values.items() if path != top}
-    if not files and (values.get(top) is not None or not (top in znodes and listing.is_listing(znodes[top].data))):
-        raise FollowError(f"{top} has no children; for its value, add --file")
+    if not files:
+        is_pushed_folder = values.get(top) is None and top in znodes and listing.is_listing(znodes[top].data)
+        if not is_pushed_folder:
+            raise FollowError(f"{top} has no children; for its value, add --file")
     if all(data is None for data in files.values()):
         raise FollowError(f"{top} has no files")
     lockable = (path for path, mark in listed.items() if values.get(path) and mark != listing.FOLDER)

@@ -213,7 +213,10 @@ class TrialResponder:
 
 
 def _is_failure(problem: str) -> bool:
-    """A host that went back from an edit is well. If the trial excused it, the push would take it down."""
+    """Return whether a host's problem means that it was failing before the trial, which may then excuse its failure.
+
+    A host that went back from an edit has a problem, but works. If the trial excused it, the push would take it down.
+    """
     return bool(problem) and not problem.startswith(WENT_BACK)
 
 

@@ -139,7 +139,10 @@ class Tracker:
         return reading, contents
 
     def _contents(self, reading: Reading, offered: Offered) -> Contents | ClientError:
-        """While at most locks change, this returns the same object, which spares an attempt most of its work."""
+        """Return the files of a reading, as they would be after the offered push, or the error that prevents this.
+
+        If only locks have changed, the result is the same object as last time, which spares an attempt most work.
+        """
         znodes = reading.snapshot.znodes
         earlier, contents = self._computed if self._computed and offered == NO_OFFER else (None, None)
         if not (earlier and contents and contents.differ_only_in_locks(earlier.snapshot.znodes, znodes)):

@@ -122,7 +122,7 @@ class Listings:
         folders = [path for path in self._listings if is_within(path, top)]
         if not folders and (parent := split(top)[0]) in self._listings:
             folders = [parent]
-        written = max((self._znodes[path][1].mzxid for path in folders), default=0)
+        written = max((self._stat(path).mzxid for path in folders), default=0)
         return written, max((self._pushed_zxid(path) or 0 for path in folders), default=0)
 
     def _headers_in(self, top: str) -> dict[str, Header]:
@@ -135,8 +135,12 @@ class Listings:
             return max(zxids, key=lambda path: (zxids[path], headers[path].time_ms or 0))
         return max(headers, key=lambda path: headers[path].time_ms or 0)
 
+    def _stat(self, path: str) -> Stat:
+        _, stat = self._znodes[path]
+        return stat
+
     def _pushed_zxid(self, folder: str) -> int | None:
-        return self._listings[folder].pushed_zxid(self._znodes[folder][1])
+        return self._listings[folder].pushed_zxid(self._stat(folder))
 
     def _has_changed_in(self, top: str, pushed_zxid: int | None) -> bool:
         """Return whether the subtree differs from what its last push has left. None stands for an undone one."""
@@ -168,19 +172,25 @@ class Listings:
         return self._edits_by_folder[folder]
 
     def _has_lost_a_name(self, folder: str) -> bool:
-        """A znode that was not read may be unreadable, so the folder's Stat must show that one is gone."""
+        """Return whether a child that the folder's listing names was deleted.
+
+        A child that was not read may only be unreadable, so the folder's Stat must show that one is gone.
+        """
         missing = sum(child_of(folder, name) not in self._znodes for name in self._listings[folder].marks)
-        return missing > max(0, self._znodes[folder][1].num_children - self._child_counts[folder])
+        return missing > max(0, self._stat(folder).num_children - self._child_counts[folder])
 
     def _is_edited(self, folder: str, name: str) -> bool:
         znode = self._znodes.get(child_of(folder, name))
-        if znode is None or listing.is_listing(znode[0]):
+        if znode is None:
+            return False
+        data, stat = znode
+        if listing.is_listing(data):
             return False
         mark = self._listings[folder].marks[name]
         if listing.is_digest(mark):
-            return mark != listing.digest_mark(znode[0])
+            return mark != listing.digest_mark(data)
         zxid = self._pushed_zxid(folder)
-        return zxid is None or znode[1].mzxid > zxid
+        return zxid is None or stat.mzxid > zxid
 
 
 class _TrustingListings(Listings):
@@ -188,7 +198,7 @@ class _TrustingListings(Listings):
 
     @override
     def _pushed_zxid(self, folder: str) -> int:
-        return super()._pushed_zxid(folder) or self._znodes[folder][1].mzxid
+        return super()._pushed_zxid(folder) or self._stat(folder).mzxid
 
 
 def _version(header: Header, *, is_edited: bool) -> PushedVersion | None:

@@ -141,7 +141,8 @@ class Group(NamedTuple):
         """Return how many children are unreadable, besides `GROUP/trials`."""
         if self.path not in self.znodes:
             return 0
-        return max(0, self.znodes[self.path][1].num_children - len(self.children()) - self.hides_trials)
+        _, stat = self.znodes[self.path]
+        return max(0, stat.num_children - len(self.children()) - self.hides_trials)
 
     def reports(self) -> dict[str, Report | str]:
         """Return the report in each ephemeral child, or why it holds none."""
@@ -280,7 +281,7 @@ class Subtree:
         for path in sorted(znodes, reverse=True):  # children first
             if not is_within(path, top) or path in self._skipped:
                 continue
-            stat = znodes[path][1]
+            _, stat = znodes[path]
             if listings.is_listed_file(path):  # Followers need not see its locks come and go.
                 self._zxids[path] = stat.mzxid
                 if stat.num_children:
@@ -302,7 +303,7 @@ class Subtree:
             if isinstance(report, str):
                 table.rows.append(Row(path, None, Progress.DONE, report))
                 continue
-            stat = group.znodes[path][1]
+            _, stat = group.znodes[path]
             row = Row(path, report, Progress.UNKNOWN, report.problem, report.runs, group.has_turn(report))
             if is_within(report.path, self.top):
                 table.rows.append(self._judged(row, report, stat, report.path))
@@ -315,7 +316,8 @@ class Subtree:
     def _judged(self, row: Row, report: Report, own: Stat, part: str) -> Row:
         """`part` is as much of the subtree as the target follows."""
         if part in self._zxids and part in self._znodes:
-            needed_zxid = self._znodes[part][1].mzxid if report.kind is Kind.PROGRAM else self._zxids[part]
+            _, part_stat = self._znodes[part]
+            needed_zxid = part_stat.mzxid if report.kind is Kind.PROGRAM else self._zxids[part]
             has_seen = report.zxid >= needed_zxid
         elif any(is_within(part, path) for path in self._skipped):
             return row

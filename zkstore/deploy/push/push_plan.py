@@ -161,11 +161,16 @@ def changes_of(wanted: Mapping[str, Content], tree: PushedTree, plan: Plan) -> d
 
 def _looks_like_file(tree: PushedTree, path: str) -> bool:
     data, stat = tree.znodes[path]
-    return path != tree.top and not listing.is_listing(data) and (tree.is_listed_file(path) or not stat.num_children)
+    if path == tree.top or listing.is_listing(data):
+        return False
+    return tree.is_listed_file(path) or not stat.num_children
 
 
 def _with_folders_unmarked(marks: Mapping[str, str]) -> dict[str, str]:
-    """A subfolder's mark alone is not worth a write: listing 1 has none, and may have to stay."""
+    """Return the marks with `NO_MARK` for each subfolder, in order to compare two listings.
+
+    A subfolder's mark alone is not worth a write: version 1 of the listing has no such mark, and may have to stay.
+    """
     return {name: listing.NO_MARK if mark == listing.FOLDER else mark for name, mark in marks.items()}
 
 
@@ -308,7 +313,8 @@ class _Planner:
         has_digest = mark is not None and listing.is_digest(mark)
         may_merge = not has_digest or mark == listing.digest_mark(data)
         if is_changed_there and may_merge and is_shared and (has_digest or self._may_keep(path)):
-            self._plan.kept.append(Kept(path, old and old.stat.mtime_ms, is_compared=has_digest))
+            mtime_ms = None if old is None else old.stat.mtime_ms
+            self._plan.kept.append(Kept(path, mtime_ms, is_compared=has_digest))
         elif old is None:
             self._create(path, data, may_merge=may_merge)
         else:
@@ -389,7 +395,11 @@ class _Planner:
         return listing.NO_MARK
 
     def _last_stamp(self, path: str) -> Stamp:
-        """A folder's hosts try no push that leaves its files alone. To them, a new time would make an edit final."""
+        """Return this push's stamp with the time of the folder's last push, for a folder whose files do not change.
+
+        Its hosts get no trial of this push. Those that went back from an edit would take a new time as the sign that
+        the edit is final, and apply it untried.
+        """
         last = self._tree.versions.version_at(path)
         return self._stamp if last is None else self._stamp._replace(time_ms=last.time_ms)
 
@@ -398,7 +408,8 @@ class _Planner:
             return None
         old = self._tree.znodes.get(path)
         group, wait = self._fleet_fields(path)
-        header = Header.after_write(old and old.stat)._replace(label=stamp.label, time_ms=stamp.time_ms)
+        old_stat = None if old is None else old.stat
+        header = Header.after_write(old_stat)._replace(label=stamp.label, time_ms=stamp.time_ms)
         return listing.encode_version_2(marks, header._replace(group=group, wait=wait))
 
     def _fleet_fields(self, path: str) -> tuple[str | None, int | None]:

@@ -170,7 +170,10 @@ def _outage_error(client: Client) -> errors.ClientError:
 
 
 async def cancel_in_long_outage(client: Client, scope: anyio.CancelScope) -> None:
-    """Requests wait for a connection for ever, and a push that comes back much later would replace newer ones."""
+    """Cancel `scope` once the client has been disconnected for `_OUTAGE_S_MAX`.
+
+    Requests wait for a connection for ever, and a push that comes back much later would replace newer ones.
+    """
     async for state in client.states():
         scope.deadline = math.inf if state.is_connected else min(scope.deadline, anyio.current_time() + _OUTAGE_S_MAX)
 
@@ -214,7 +217,7 @@ async def _prepare(client: Client, push: Push) -> Prepared:
 
 
 async def _plan_without_stale_groups(client: Client, push: Push, tree: PushedTree) -> Plan:
-    """A stale group may hide another one, further up."""
+    """Plan again until no stale group turns up (see `stale_groups`). One may hide another one, further up."""
     while True:
         plan = _plan(push, tree)
         fleets = PushFleets(tree, push.stamp.group, push.stamp.wait)

@@ -24,7 +24,7 @@ async def find(client: Client, top: str, fleets: PushFleets, changed: Iterable[s
 
 
 async def _is_stale(client: Client, fleet: Fleet, top_group: str) -> bool:
-    """Its group must not exist, or the folder's hosts must all be in the top's group."""
+    """Return whether the fleet's group is gone, or the folder's hosts have all moved to the top's group."""
     chroot = internals.chroot_of(client)
     if not all(chroot.contains(each.encode()) for each in (fleet.group, top_group)):
         return False

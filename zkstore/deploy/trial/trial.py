@@ -221,7 +221,10 @@ class Trial:
     # --- PREPARING --------------------------------------------------------------------------------
 
     async def _store_first_fleet(self, prepared: Prepared) -> None:
-        """If only a written push stored it, the one after a failed trial would go out untried."""
+        """Before the first trial, write the group and the number of hosts into the top's listing.
+
+        If only the commit stored them, a failed trial would leave none, and the next push would go out untried.
+        """
         top = self._push.top
         for _ in range(push_sender.ATTEMPTS_MAX):
             fleet = push_sender.fleets_of(self._push, prepared).first
@@ -264,7 +267,10 @@ class Trial:
         return must_queue
 
     async def _fleet_to_queue_in(self, prepared: Prepared) -> Fleet | None:
-        """A push waits in one queue. It must not overtake a push of its other files, which waits in another."""
+        """Return the fleet in whose group this push queues, if any. Raises StoppedError if it would need two groups.
+
+        A push waits in one queue only, and must not overtake an earlier push of its files that waits in another.
+        """
         needed = sorted(push_sender.needed_fleets(self._push, prepared))
         if len({each.group for each in needed}) > 1:
             parts = ", and ".join(f"those of {each.path} in {each.group}" for each in needed)

@@ -95,8 +95,14 @@ def concerned(targets: Iterable[Report], changed: Collection[str]) -> list[Repor
 
 
 def _is_locked_out(target: Report) -> bool:
-    """A follower with a problem before its first attempt may not read its path, and would never answer."""
-    return bool(target.id and target.kind is Kind.FOLLOWER and target.problem and not target.session_id)
+    """Return whether a follower has a problem before its first attempt.
+
+    It is then not allowed to read its path, and would never answer.
+    """
+    if not target.id or target.kind is not Kind.FOLLOWER:
+        return False
+    has_made_attempt = target.session_id != 0
+    return bool(target.problem) and not has_made_attempt
 
 
 def must_queue(top: str, earlier_top: str, targets: Targets) -> bool:
@@ -147,7 +153,11 @@ class _StepAnswers:
         ]
 
     def objections(self, *, is_round_over: bool) -> list[str]:
-        """Until a round is over, another target may still pass, and so excuse one that was failing before."""
+        """Return the failures that speak against the push.
+
+        A target that was failing before is excused if another one passes with the same path. That can still happen
+        until the round is over.
+        """
         vouched = {each.path for each in self.with_verdict(Verdict.PASSED)}
         found = []
         for each in self.with_verdict(Verdict.FAILED):
@@ -286,6 +296,6 @@ class Rounds:
         return found
 
     def _is_in_turn(self, target: Report) -> bool:
-        """A later answer than ours belongs to the next push in the queue."""
+        """Return whether the target is still in a turn of this trial. An answer to a later turn is for another push."""
         last_zxid = self._switches.zxids.get(target.id) or self._checks.zxids[target.id]
         return target.answer is not None and target.answer.turn_zxid <= last_zxid

@@ -56,7 +56,8 @@ class OutgoingHandshake:
             self._reply_bytes = body
             proofs = secret.prove(authentication.DIALLED, self.hello_bytes, body)
             return encode_fields({"proofs": proofs}, self._versions)
-        if secret is not None and not secret.is_optional and not reply.refusal and reply.sender == self._wanted:
+        needs_proof = secret is not None and not secret.is_optional
+        if needs_proof and not reply.refusal and reply.sender == self._wanted:
             raise ProtocolError(
                 f"it gives no proof that it belongs to this ensemble: give server {self._wanted} the ensemble's secret "
                 f"({_SETTINGS}), too, or set zkstore.ensembleSecretOptional=true here until all servers have it"

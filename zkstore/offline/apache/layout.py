@@ -181,8 +181,10 @@ def _homes(where: Path, files: list[Path], log_files: list[Path] | None, log_dir
 
     home = folder(files, "snapshot", "currentEpoch", "log")
     is_single_file = files == [where]
+    if home is None:
+        return None
     # In an archive, only a version-2 folder counts as a data directory.
-    if home is None or not (file_status.is_dir(where) or (not is_single_file and home.name == VERSION_DIRECTORY)):
+    if not file_status.is_dir(where) and (is_single_file or home.name != VERSION_DIRECTORY):
         return None
 
     if log_files is None:

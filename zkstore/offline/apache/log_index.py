@@ -39,6 +39,7 @@ REPEATED: Final = "the server has logged some txns more than once, as after a lo
 # "log.1f" or "snapshot.1e", with any further suffix, such as ".gz" or ".bak". The group is the zxid.
 _NAME: Final = re.compile(r"(?:snapshot|log)\.([0-9a-fA-F]{1,16})(?:\..*)?")
 _ENTRY: Final = Struct(">qi12xq")  # checksum, length, zxid
+_LENGTH_AT: Final = 8
 _BODY_AT: Final = 12  # An entry's body follows 8 bytes of checksum and 4 bytes of length.
 _TRAILER: Final = ord("B")
 _BLOCK_BYTES: Final = 1 << 17
@@ -99,12 +100,12 @@ class Stop(NamedTuple):
     def read(cls, content: BinaryIO, at: int) -> Stop:
         content.seek(at)
         head = content.read(_BODY_AT)
-        content.seek(at + _BODY_AT + int.from_bytes(head[8:]))
+        content.seek(at + _BODY_AT + int.from_bytes(head[_LENGTH_AT:]))
         return cls(head, content.read(1))
 
     @property
     def length(self) -> int:
-        return int.from_bytes(self.head[8:], signed=True) if len(self.head) == _BODY_AT else 0
+        return int.from_bytes(self.head[_LENGTH_AT:], signed=True) if len(self.head) == _BODY_AT else 0
 
 
 def zxid_in_name(file: Path) -> int | None:
@@ -340,6 +341,7 @@ def _entries(data: bytes) -> tuple[list[bytes], int, int]:
     while at < last_at:
         checksum, length, zxid = unpack(data, at)
         end = at + _BODY_AT + length
+        # Stop at an entry that is malformed or incomplete, or whose zxid does not follow that of the entry before it.
         if length < HEADER_BYTES or end >= size or data[end] != _TRAILER or (at and zxid != last_zxid + 1):
             break
         body = data[at + _BODY_AT : end]
@@ -355,8 +357,9 @@ def _entries_at(content: BinaryIO, at: int, size_bytes: int) -> tuple[list[bytes
     """Return `_entries` for `size_bytes` bytes at offset `at`, or for the first entry there if that is longer."""
     content.seek(at)
     data = content.read(size_bytes)
-    length = int.from_bytes(data[8:_BODY_AT])
-    if len(data) - _BODY_AT <= length and _is_intact(content, at + _BODY_AT, length, int.from_bytes(data[:8])):
+    checksum = int.from_bytes(data[:_LENGTH_AT])
+    length = int.from_bytes(data[_LENGTH_AT:_BODY_AT])
+    if len(data) - _BODY_AT <= length and _is_intact(content, at + _BODY_AT, length, checksum):
         content.seek(at)
         data = content.read(_BODY_AT + length + 1)
     return _entries(data)

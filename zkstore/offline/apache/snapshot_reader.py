@@ -88,7 +88,7 @@ def read(file: Path, progress: Callable[[str], None], into: ApacheTree | None = 
 def _with_known_version(stream: Iterator[bytes]) -> Iterator[bytes]:
     """Yield the stream with `FORMAT_VERSION` in place of the version in its header."""
     first = next(stream, b"")
-    yield first[:4] + FORMAT_VERSION.to_bytes(4) + first[8:]
+    yield first[:4] + FORMAT_VERSION.to_bytes(4) + first[8:]  # The version follows 4 bytes of magic number.
     yield from stream
 
 

@@ -318,7 +318,7 @@ def _check_znodes(view: View, add: Callable[[str], None], progress: ProgressCoun
         for path, record in rows:
             try:
                 stat = records_.stat_of(record)
-                data_bytes = int.from_bytes(record[:4], signed=True)
+                data_bytes = int.from_bytes(record[:4], signed=True)  # the length before the data; -1 for null
                 extras = records_.extras_of(record)
             except (StructError, ValueError, TypeError) as error:
                 add(f"the record of {text_of(path)!r} cannot be read ({error})")

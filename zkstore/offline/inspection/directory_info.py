@@ -86,7 +86,8 @@ def _open_directory(path: Path, log_directory: Path | None) -> SourceParts:
     # Open the log last, so that a running server's log covers all the images.
     stored_log = _open_log(layout, info, losses)
     # A new server's first checkpoint may be unfinished. Its log then starts at 0, and there is no other image.
-    if info.unfinished and (stored_log is None or stored_log.start.zxid or images):
+    is_new_server = stored_log is not None and not stored_log.start.zxid and not images
+    if info.unfinished and not is_new_server:
         report.add(Kind.REDUNDANT, info.unfinished)
     if stored_log is not None:
         if info.store_id and stored_log.store_id is not None and stored_log.store_id.hex() != info.store_id:
@@ -168,7 +169,8 @@ def _judge_end(info: SourceInfo, losses: list[StorageError], marked: end_marker.
     clean = info.clean
     store_id = bytes.fromhex(info.store_id) or None
     is_behind_marker = marked is not None and marked.is_ahead_of(store_id, info.end.zxid)
-    is_proved = clean is not None and clean.zxid == info.end.zxid and not (info.stranded or is_behind_marker)
+    ends_at_shutdown = clean is not None and clean.zxid == info.end.zxid
+    is_proved = ends_at_shutdown and not (info.stranded or is_behind_marker)
     info.is_end_unproved = not is_proved and (marked is None or marked.store_id != store_id)
     for loss in losses:
         info.report.add(Kind.REDUNDANT if is_proved else Kind.MISSING, loss)

@@ -106,8 +106,8 @@ class StoredImage:
         at = bisect_left(long, start) if long else 0
         end = len(long) if stop is None or not long else bisect_left(long, stop)
         for rows in self._short.slices(start, stop, leaves=leaves, damage=damage):
-            if at < end and long[at] < rows[-1][0]:
-                until = bisect_right(long, rows[-1][0], at, end)
+            if at < end and long[at] < (last_path := rows[-1][0]):
+                until = bisect_right(long, last_path, at, end)
                 rows = sorted(rows + self._long_rows(long[at:until], damage))
                 at = until
             if rows := self._valid_rows(rows, damage):

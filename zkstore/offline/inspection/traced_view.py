@@ -95,7 +95,7 @@ class TracedViews:
         """Return the tree at `zxid`. The log leads there from each of the `images`, and `whole` builds a `View`."""
         if zxid not in self._views:
             last_zxid = self._last_zxid(zxid)
-            if not images or last_zxid <= images[0][0]:
+            if not images or last_zxid <= images[0][0]:  # the zxid of the newest image
                 return whole(zxid)
             bases = partial(self._open_bases, last_zxid, images)
             self._views[zxid] = TracedView(last_zxid, bases, partial(whole, last_zxid))

@@ -51,7 +51,10 @@ def send_missed(
     path: bytes,
     acl: tuple[Acl, ...],
 ) -> None:
-    """Send or withhold an event that happened while the client was disconnected. It had `with_roles` on its return."""
+    """Send or withhold an event that happened while the client was disconnected.
+
+    `with_roles` are the client's identities and roles when it reconnected.
+    """
     if replica.allows_as_of(acl, acls.READ, with_roles):
         connection.send_event(event_frame(event_type, path, _NO_ZXID))
     else:

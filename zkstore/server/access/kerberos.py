@@ -32,7 +32,7 @@ class KerberosLogIn:
         self._context = AcceptingContext(credential)
         self._name = name
         self._has_offered_layer = False
-        self.user: str | None = None
+        self.user: str | None = None  # None until the login is complete
 
     def step(self, token: bytes) -> bytes | None:
         """Process the client's `token`, and return the reply. Raises AuthFailedError."""

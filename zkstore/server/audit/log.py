@@ -138,7 +138,7 @@ class AuditLog:
         with suppress(Empty):
             while batch := self._queue.get_nowait():
                 _log_lines(batch)
-        self._queue.put(None)
+        self._queue.put(None)  # The loop above may have taken the None that ends the thread.
 
     def _run(self) -> None:
         while (batch := self._queue.get()) is not None:

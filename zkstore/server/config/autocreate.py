@@ -1,8 +1,8 @@
 """ZooKeeper's two settings that keep a server whose disk is missing from serving an empty tree.
 
 `datadir.autocreate=false` demands that the directories exist. `db.autocreate=false` demands data, or the file
-`initialize`, with which the operator allows one first start. Without either, a standalone server refuses to start, and
-a member waits to join an ensemble that exists.
+`initialize`, with which the operator allows one first start. With neither data nor that file, a standalone server
+refuses to start, and a member waits to join an ensemble that exists.
 
 Source: ZooKeeper Administrator's Guide, "Disabling data directory autocreation" and "Enabling db existence validation".
 """

@@ -124,7 +124,8 @@ def _names_protection(found: re.Match[str], *, computes_names: bool) -> bool:
     # A bare name counts too, because the script may add the "-D" or the prefix "zookeeper." elsewhere. But a bare
     # name may be an ordinary word, so it counts only if a value follows it, or if the script computes options' names.
     setting = settings.find(key.removeprefix(PREFIX))
-    is_key = is_protection(key) or (setting is not None and setting.key == key and protections.is_protection(key))
+    is_setting = setting is not None and setting.key == key
+    is_key = is_protection(key) or (is_setting and protections.is_protection(key))
     return is_key and (computes_names or found["value"] is not None)
 
 

@@ -53,7 +53,8 @@ def clean_value(text: str, *, may_have_comment: bool) -> CleanedValue:
     """Return `text` without surrounding quotes, a trailing comment, or a trailing comma or semicolon."""
     text = strip_invisible(text)
     inner, rest = _quoted(text)
-    if inner is not None and (not rest or (may_have_comment and rest.startswith("#"))):
+    is_rest_comment = may_have_comment and rest.startswith("#")
+    if inner is not None and (not rest or is_rest_comment):
         return CleanedValue(inner.strip(), _COMMENT_NOTE if rest else "")
     if may_have_comment and (found := re.search(_COMMENT, text)) is not None:
         return CleanedValue(clean_value(text[: found.start()], may_have_comment=False).value, _COMMENT_NOTE)

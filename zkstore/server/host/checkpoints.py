@@ -121,7 +121,7 @@ class Checkpoints:
         self._snapshot_every_s = snapshot_every_s
         self._log_growth_max = self._store.history_bytes_max // retention.PURGE_DIVISOR
         self._log_bytes_at_checkpoint = 0
-        self._snapshot_s: float | None = None
+        self._snapshot_s: float | None = None  # when the last snapshot began; None if there was none since the start
         self._log_bytes_at_snapshot = 0
         self._log_bytes_at_purge = self._log_bytes()
         self._znodes_at_checkpoint = len(tree.records)

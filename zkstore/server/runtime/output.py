@@ -18,7 +18,8 @@ from queue import SimpleQueue
 from typing import Final, TextIO
 
 _WRITE_WAIT_S: Final = 0.1
-_WAITING_SHARE: Final = 0.05  # Once callers have waited for 1 s in all, they wait at most this share of the time.
+_WAIT_BUDGET_S: Final = 1.0
+_WAITING_SHARE: Final = 0.05  # Once callers have used up the budget, they wait at most this share of the time.
 _EXIT_WAIT_S: Final = 2.0
 _QUEUED_BYTES_MAX: Final = 8 << 20
 _ENTRY_BYTES: Final = 128  # the memory overhead of a queued text
@@ -44,7 +45,7 @@ class BackgroundStream(io.TextIOBase):
         self._progress = threading.Condition()  # Its lock is reentrant, as signal handlers write too.
         self._queued_bytes = 0
         self._lost_lines = 0
-        self._wait_budget_s = 1.0
+        self._wait_budget_s = _WAIT_BUDGET_S
         self._waited_at_s = time.monotonic()
         threading.Thread(target=self._run, name="output", daemon=True).start()
 
@@ -81,7 +82,7 @@ class BackgroundStream(io.TextIOBase):
     def _wait_briefly(self) -> None:
         """Wait for the thread, within a budget that refills slowly. So a slow reader cannot slow down the server."""
         now_s = time.monotonic()
-        self._wait_budget_s = min(1.0, self._wait_budget_s + (now_s - self._waited_at_s) * _WAITING_SHARE)
+        self._wait_budget_s = min(_WAIT_BUDGET_S, self._wait_budget_s + (now_s - self._waited_at_s) * _WAITING_SHARE)
         self._waited_at_s = now_s
         self.drain(min(_WRITE_WAIT_S, max(0.0, self._wait_budget_s)))
         self._wait_budget_s -= time.monotonic() - now_s

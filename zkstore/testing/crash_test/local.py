@@ -145,7 +145,7 @@ class _ServerRun:
                 hang = f"the disk is unfit (the server runs, but has finished no write in {_STALL_S_MAX:g} s)"
                 findings.disk_problem = disk_trouble(self._server) or hang
                 break
-            if now_s > began_s + START_S_MAX:
+            if now_s > began_s + START_S_MAX:  # A write would have ended the loop by now, with the kill above.
                 return f"the server took no write in {START_S_MAX:g} s"
             if now_s > next_probe_s:
                 findings.disk_problem = await disk.probe(self._server.log_path.parent)

@@ -64,7 +64,10 @@ def refuse_unknown(settings: Mapping[str, object]) -> None:
 
 
 def serves_with_vote(service: Service) -> bool:
-    """A new follower serves a moment before it may vote. If the leader crashed in between, none could be elected."""
+    """Return whether a server serves clients and, if it is a follower, may vote.
+
+    A new follower serves a moment before it may vote. If the leader crashed in between, none could be elected.
+    """
     awaits_vote = service.peers.mode == "follower" and not service.member.peer.state.is_enrolled
     return service.replica.role.is_serving and not awaits_vote
 

@@ -148,7 +148,8 @@ class Plan:
 
     def cases_after(self, run: Run, names: RandomNames | None = None) -> list[Case]:
         """Return the cases that add one fault to a run that has passed."""
-        if self.only is not None or run.failure or run.skip_reason or not run.is_reached or len(run.case) >= self.depth:
+        has_passed = run.is_reached and not run.failure and not run.skip_reason
+        if self.only is not None or not has_passed or len(run.case) >= self.depth:
             return []
 
         named = zip(run.requests, (names or RandomNames()).points_of(run.requests), strict=True)

@@ -139,7 +139,7 @@ def _check_service(program: _Program, check: str, proxy: Proxy, trial: Trial) ->
             proxy.wait_until_healed()
             _wait_for_quiet(proxy)
 
-        has_fired = proxy.has_fired
+        had_fired_before_check = proxy.has_fired
         if trial.overdue is None:  # `overdue` is the failure to report if the run times out now.
             trial.overdue = "the check has not ended", ""
         if code := program.check(check, _environ(proxy.direct, proxy.direct), output):
@@ -150,7 +150,7 @@ def _check_service(program: _Program, check: str, proxy: Proxy, trial: Trial) ->
             pause_s = min(1.5 * pause_s, _PAUSE_S_MAX)
         elif not proxy.requests:
             trial.overdue = "the check holds, but the service has sent no request to ZK_ADDRESS", ""
-        elif is_last and has_fired == proxy.has_fired and proxy.is_healed:
+        elif is_last and had_fired_before_check == proxy.has_fired and proxy.is_healed:
             return
         else:
             passed_s = passed_s or time.monotonic()

@@ -302,7 +302,7 @@ class _Sweep:
             self._follow(first)
 
     def _add_with_faults(self, run: Run) -> None:
-        clean_requests = self._first_clean and self._first_clean.requests
+        clean_requests = None if self._first_clean is None else self._first_clean.requests
         run = run._replace(warnings=leftovers.warnings_of(run.requests, run.cut_off, clean_requests))
         self._record(run)
         self._follow(run)

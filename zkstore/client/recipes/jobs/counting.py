@@ -106,7 +106,10 @@ class Jobs:
             )
 
     def _drop_uncancelled(self) -> None:
-        """After a normal end, a job that some task still awaits was left in the background on purpose."""
+        """Stop counting the jobs that nobody has cancelled.
+
+        After a normal end, a job that some task still awaits was left in the background on purpose.
+        """
         for job, is_cancelled in self._jobs.copy().items():
             if not is_cancelled():
                 self._jobs.pop(job, None)

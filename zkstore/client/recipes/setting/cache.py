@@ -95,7 +95,8 @@ class CacheFile:
                 self._sync_folder()
             return
         status = self._status()
-        if old == data and version in (None, old_version) and status is not None and not status.st_mode & 0o077:
+        is_private = status is not None and not status.st_mode & 0o077
+        if old == data and version in (None, old_version) and is_private:
             return
         self.file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         pushed = {} if version is None else {"pushed": version.to_json()}

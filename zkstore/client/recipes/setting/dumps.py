@@ -141,6 +141,7 @@ def _mended(value: Any, dumped: Any, mend: Mend) -> Any:
         return [_mended(part, item, mend) for part, item in zip(_items_behind(dumped, value), dumped, strict=True)]
     if mend is Mend.ALL and dumped == MASK and hasattr(type(value), "get_secret_value"):
         return revealed(value)
+    # The dump has None in place of an infinity or a NaN.
     if mend is Mend.ALL and dumped is None and isinstance(value, float) and not math.isfinite(value):
         return str(value)
     return dumped

@@ -30,12 +30,15 @@ def letters_of(name: str) -> str:
 
 
 def _is_within(written: str, meant: str, *, typos: int) -> bool:
-    """A typo is an extra, missing or wrong letter, or two neighbours in the wrong order."""
+    """Return whether the words differ by at most so many typos.
+
+    A typo is an extra, missing or wrong letter, or two neighbours in the wrong order.
+    """
     if written == meant or not typos:
         return written == meant
     while written[:1] == meant[:1]:
         written, meant = written[1:], meant[1:]
     rests = [(written[1:], meant), (written, meant[1:]), (written[1:], meant[1:])]
-    if written[:2] == meant[:2][::-1]:
+    if written[:2] == meant[:2][::-1]:  # The first two letters are swapped.
         rests.append((written[2:], meant[2:]))
     return any(_is_within(*rest, typos=typos - 1) for rest in rests)
