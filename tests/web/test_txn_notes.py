@@ -3,6 +3,7 @@
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -12,6 +13,7 @@ from zkstore.client import Acl, connect
 from zkstore.deploy.formats.reports import Report
 from zkstore.history import deploys
 from zkstore.model.acl import ALL
+from zkstore.web import history
 
 pytestmark = pytest.mark.trio
 
@@ -89,11 +91,19 @@ async def test_an_undo_of_several_txns_names_each_and_its_own_undo_names_it(shop
     assert await shop.undone() == [(undo, True)]
 
 
-async def test_an_undo_of_one_file_undoes_only_a_part_of_the_deploy(shop: Shop) -> None:
-    first = await shop.last_write("/shop")
+async def test_a_txn_that_puts_back_the_listing_and_one_file_undoes_only_a_part_of_the_deploy(shop: Shop) -> None:
+    first_listing, _ = await shop.client.get("/shop")
     await shop.push("v2", a=b"2", b=b"2")
-    await shop.undo(first, "since", "/shop/a")
+    await shop.client.transaction().set("/shop/a", b"1").set("/shop", first_listing).commit()
     assert await shop.undone() == [("v2", False)]
+
+
+async def test_a_program_that_flips_a_pushed_flag_undoes_nothing(shop: Shop) -> None:
+    await shop.push("v2", a=b"2", b=b"1")
+    for value in (b"1", b"2", b"1"):
+        await shop.client.transaction().set("/shop/a", value).commit()
+        assert await shop.undone() == []
+    assert not any("undoes" in each for each in (await shop.owner.ask("versions", path="/shop/a"))["versions"])
 
 
 async def test_other_writes_are_no_undos(shop: Shop) -> None:
@@ -124,6 +134,19 @@ async def test_a_files_history_has_labels_only_for_the_readers_of_its_listing(sh
     assert await labels() == ["v2", None, "v1"]
     await shop.client.set_acl("/shop", CLOSED)
     assert await labels() == [None, None, None]
+
+
+async def test_the_history_of_a_deleted_folder_and_of_its_files_keeps_its_labels(shop: Shop) -> None:
+    await shop.client.transaction().delete("/shop/a").delete("/shop/b").delete("/shop").commit()
+    for path in ("/shop", "/shop/a"):
+        assert (await shop.owner.ask("versions", path=path))["versions"][-1]["deploy"] == "v1"
+
+
+async def test_no_labels_are_sought_outside_pushed_folders(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(history, "_notes_of_multis", scan := Mock(return_value={}))
+    await shop.client.transaction().create("/plain").set("/plain", b"1").commit()
+    assert len((await shop.owner.ask("versions", path="/plain"))["versions"]) == 2
+    scan.assert_not_called()
 
 
 async def test_undo_is_not_offered_where_it_would_write_nothing(shop: Shop) -> None:

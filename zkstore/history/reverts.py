@@ -1,10 +1,10 @@
 """Recognises a txn that takes back earlier txns in a pushed folder, as an undo does.
 
-The log does not say what a txn was meant for. So a txn counts as an undo only if it gives its files the values that
-they had before those txns. That takes past trees, which are slow, so other txns are not examined.
+The log does not say what a txn was meant for. So a txn counts as an undo only if it puts back a listing, and gives its
+files the values that they had before those txns. That takes past trees, which are slow, so other txns are not examined.
 """
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Final, NamedTuple
 
@@ -13,7 +13,6 @@ from zkstore.errors import StorageError
 from zkstore.history import deploys
 from zkstore.history.trees import TreeHistory
 from zkstore.model import zxid as zxids
-from zkstore.model.paths import name_of, parent_of, text_of
 from zkstore.model.record import data_of, stat_of
 from zkstore.model.txns import MultiTxn, SetDataTxn, Txn, paths_of
 
@@ -36,25 +35,16 @@ def reverted_by(trees: TreeHistory, zxid: int, txn: Txn, is_visible: IsVisible) 
     """Return the txns that `txn` takes back, newest first, as far as the history and the caller's rights show."""
     if not isinstance(txn, MultiTxn) or deploys.is_offer(txn) or any(map(deploys.pushed_header, txn.changes)):
         return []
-    with suppress(StorageError):  # The log may reach further back than the oldest tree.
-        # A program may cycle through its values. Only an undo or a restore also puts back a listing.
-        if any(isinstance(part, SetDataTxn) and listing.is_listing(part.data) for part in txn.changes):
-            return _Search(trees, zxid, is_visible).reverted(txn, _REVERTED_MAX)
-        # An undo leaves a later push's listing in place, but only if no file comes or goes.
-        if all(isinstance(part, SetDataTxn) for part in txn.changes) and _has_listed_name(trees, paths_of(txn)):
-            return _Search(trees, zxid, is_visible).reverted(txn, 1)
+    # A program may cycle through its values. Only an undo or a restore also puts back a listing.
+    if any(isinstance(part, SetDataTxn) and listing.is_listing(part.data) for part in txn.changes):
+        with suppress(StorageError):  # The log may reach further back than the oldest tree.
+            return _Search(trees, zxid, is_visible).reverted(txn)
     return []
 
 
-def _has_listed_name(trees: TreeHistory, paths: Collection[bytes]) -> bool:
-    parents = trees.current().get_many(sorted({parent_of(path) for path in paths}))
-    listings = {path: _listing_in(record) for path, record in parents.items()}
-    return any((found := listings[parent_of(path)]) and text_of(name_of(path)) in found.marks for path in paths)
-
-
-def _listing_in(record: bytes | None) -> listing.Listing | None:
+def _listing_in(record: bytes) -> listing.Listing | None:
     with suppress(listing.ListingVersionError):
-        return listing.parse("", record and data_of(record))
+        return listing.parse("", data_of(record))
     return None
 
 
@@ -66,14 +56,14 @@ class _Search:
         self._zxid = zxid
         self._is_visible = is_visible
 
-    def reverted(self, txn: Txn, count_max: int) -> list[Reverted]:
+    def reverted(self, txn: Txn) -> list[Reverted]:
         paths = sorted(set(paths_of(txn)))
         after = self._records(self._zxid, paths)
         passed: list[int] = []
         back_to_zxid = self._zxid - 1
         while differing := _differing(then := self._records(back_to_zxid, paths), after):
             last_zxid = _last_write(then, differing)
-            if not last_zxid or len(passed) == count_max:
+            if not last_zxid or len(passed) == _REVERTED_MAX:
                 return []
             passed.append(last_zxid)
             back_to_zxid = last_zxid - 1

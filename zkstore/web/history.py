@@ -5,6 +5,7 @@ from functools import partial
 from typing import Any, Final
 
 from zkstore.common.slicing import sorted_in_steps
+from zkstore.deploy.formats import listing
 from zkstore.deploy.formats.listing_comparison import is_only_rewritten
 from zkstore.errors import DamageError, NoNodeError, StorageError
 from zkstore.history import deploys, stopped_pushes, walk
@@ -17,6 +18,7 @@ from zkstore.model import record as records_
 from zkstore.model import zxid as zxids
 from zkstore.model.acl import Acl
 from zkstore.model.integers import hex_text
+from zkstore.model.paths import parent_of
 from zkstore.model.txns import MultiTxn, Txn
 from zkstore.offline.inspection import txn_listing, znode_versions
 from zkstore.offline.inspection.origins import OriginNotes
@@ -132,17 +134,21 @@ def versions(reader: UserView, path: bytes) -> dict[str, Any]:
     origins = source.origins(up_to_zxid=begin)
     found: deque[dict[str, Any]] = deque(maxlen=_VERSIONS_MAX)
     multi_zxids: deque[int] = deque(maxlen=_VERSIONS_MAX)
+    has_held_listing = False
     for version in znode_versions.versions(source, path, trees.end_zxid, origins=origins):
         acls_then = (version.acl, version.acl_was) if version.what is ChangeKind.ACL else (version.acl,)
         if access.may_see_version(version.czxid, current, *acls_then):
             found.appendleft(_version_value(reader, version, origins))
             if version.parts:
                 multi_zxids.append(version.zxid)
+                has_held_listing |= listing.is_listing(version.data)
     if not found and current is None:
         raise NoNodeError(path)
     if found and found[-1]["what"] == ChangeKind.FOUND.value:  # The tree of its own txn is gone.
         found[-1]["found_at"] = zxids.text(begin)
-    notes = _notes_of_multis(reader, path, set(multi_zxids))
+    # The notes take a second scan of the log, and only pushed files and folders have any.
+    needs_notes = multi_zxids and (has_held_listing or _may_be_in_pushed_folder(reader, path))
+    notes = _notes_of_multis(reader, path, set(multi_zxids)) if needs_notes else {}
     return {
         "path": values.text(path),
         "versions": [each | notes.get(each["zxid"], {}) for each in found],
@@ -151,10 +157,14 @@ def versions(reader: UserView, path: bytes) -> dict[str, Any]:
     }
 
 
+def _may_be_in_pushed_folder(reader: UserView, path: bytes) -> bool:
+    """Return whether the parent has a listing, or has been deleted and so may have had one."""
+    parent = reader.trees.current_record(parent_of(path))
+    return parent is None or listing.is_listing(records_.data_of(parent))
+
+
 def _notes_of_multis(reader: UserView, path: bytes, wanted: set[int]) -> dict[str, dict[str, Any]]:
-    """Return the `txn_notes` of these txns by their zxids. Each has written `path`."""
-    if not wanted:
-        return {}
+    """Return the `txn_notes` of these txns by their zxids. There is at least one, and each has written `path`."""
     is_visible = partial(_may_see_version, reader)
     newest = set(sorted(wanted)[-_UNDOS_SOUGHT_MAX:])
     notes = {}
