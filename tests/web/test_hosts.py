@@ -144,7 +144,7 @@ async def answer(web: LiveWebUi, pusher: Client, verdict: Verdict, step: TrialSt
 
 async def stops(browser: Any, path: str = "/app/shop") -> tuple[list[Any], Any]:
     """Return the stopped pushes in Changes, and the one at the folder."""
-    txns = (await browser.ask("txns", path=path)).get("txns", [])
+    txns = (await browser.ask("txns", path=path, stopped="true")).get("txns", [])
     at_folder = (await browser.ask("deploys", path=path)).get("stopped")
     return [txn["stopped"] for txn in txns if "stopped" in txn], at_folder
 
@@ -162,6 +162,17 @@ async def test_a_stopped_push_outlasts_its_host_and_leaves_its_folder_with_the_n
     assert await stops(web.browser(), "/app/shop/b") == ([], None)
     await push(web.client, "/app/shop", {"a": b"3", "b": b"1"}, "v3")
     assert await stops(web.browser()) == ([entry], None)
+
+
+@pytest.mark.trio
+@pytest.mark.parametrize("has_trials", ["false", "true"])
+async def test_each_txn_has_changes_unless_the_caller_asks_for_stopped_pushes(web: LiveWebUi, has_trials: str) -> None:
+    async with trial(web) as pusher:
+        await answer(web, pusher, Verdict.FAILED)
+    assert all(await stops(web.browser()))
+    txns = (await web.browser().ask("txns", path="/app/shop", all=has_trials))["txns"]
+    assert txns
+    assert all(txn["changes"] and "stopped" not in txn for txn in txns)
 
 
 @pytest.mark.trio

@@ -222,13 +222,21 @@ def who(reader: UserView, zxid: int, session_id: int, origins: OriginNotes) -> d
 
 
 def txns(
-    reader: UserView, below: bytes, before: str, count: int, after: str = "", *, has_trials: bool = False
+    reader: UserView,
+    below: bytes,
+    before: str,
+    count: int,
+    after: str = "",
+    *,
+    has_trials: bool = False,
+    has_stopped_pushes: bool = False,
 ) -> dict[str, Any]:
     """Return the newest visible txns at or below a path, between the zxids `after` and `before` (both exclusive).
 
     `until` in the result is the newest zxid that was scanned. Fewer than `count` txns are returned if they contain very
     many changes, because each change needs a permission check. Without `has_trials`, what `history.deploys` recognises
-    as a trial's writes or as routine reports is left out. The txn that ends a stopped push has `stopped`.
+    as a trial's writes or as routine reports is left out.
+    With `has_stopped_pushes`, the txn that ends a stopped push has `stopped`, and is listed even without changes.
     A txn whose changes are cut short has `more`, the query with which `changes_of_txn` goes on.
     """
     back = walk.BackwardScan(reader.trees, before, _TXNS_SCANNED_MAX)
@@ -252,7 +260,7 @@ def txns(
         shown = visible if has_trials else _without_trials(reader, reports, zxid, txn, visible)
         has_hidden |= len(shown) < len(visible)
         notes = txn_notes.of(reader.trees, zxid, txn, partial(_may_see_version, reader)) if shown else {}
-        if stopped := _stopped_push(reader, offers, below, zxid, txn, event_filter):
+        if has_stopped_pushes and (stopped := _stopped_push(reader, offers, below, zxid, txn, event_filter)):
             notes["stopped"] = stopped
         if shown or notes:
             wanted.append((zxid, txn, shown, notes))

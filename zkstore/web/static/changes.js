@@ -118,7 +118,7 @@ export class ChangesView {
 
   /** @param {HTMLElement} list @param {string} path @param {string} before */
   async txns(list, path, before) {
-    const found = await apiGet("txns", { path, before, all: String(this.news.all) });
+    const found = await apiGet("txns", { path, before, all: String(this.news.all), stopped: "true" });
     this.offerTrials(found);
     list.querySelectorAll(before ? ":scope > .further, :scope > p" : ":scope > *").forEach((each) => each.remove());
     list.append(...found.txns.map(txnShown));

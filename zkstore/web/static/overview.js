@@ -39,7 +39,7 @@ export class OverviewView {
     this.txns = h("div", { class: "feed" }, h("p", { class: "quiet" }, "Reading the history …"));
     /** The last txn that `txns` covers. */
     this.zxid = "";
-    this.news = new Refresher(this.txns, () => apiGet("txns", { path: "/", count: ROWS }), (found) => this.drawTxns(found), { backoff: HISTORY_BACKOFF });
+    this.news = new Refresher(this.txns, () => apiGet("txns", { path: "/", count: ROWS, stopped: "true" }), (found) => this.drawTxns(found), { backoff: HISTORY_BACKOFF });
   }
 
   /** @param {{zxid?: string}} facts */

@@ -27,7 +27,7 @@ export class TxnFeed {
     if (!known?.list.isConnected || known.isAsking || !zxid || BigInt(zxid) <= BigInt(known.zxid)) return;
     known.isAsking = true;
     try {
-      const found = await markIfLate(known.list, apiGet("txns", { path: known.path, after: known.zxid, all: String(this.all) }));
+      const found = await markIfLate(known.list, apiGet("txns", { path: known.path, after: known.zxid, all: String(this.all), stopped: "true" }));
       if (this.known !== known) return; // the user has navigated away
       await markIfLate(known.list, take(found, known));
       known.zxid = found.until; // not earlier, or a failure would lose these txns
