@@ -130,6 +130,33 @@ def test_a_new_holder_needs_no_search_and_a_search_that_lags_says_so(
     expect(note).to_be_hidden()
 
 
+@pytest.mark.parametrize("status", [403, 405])
+def test_locks_stay_current_behind_a_proxy_that_allows_only_get(
+    browser: Browser, server: WebUiServer, client: KazooClient, status: int
+) -> None:
+    refused: list[Route] = []
+
+    def allow_only_get(route: Route) -> None:
+        if route.request.method == "GET":
+            route.continue_()
+            return
+        refused.append(route)
+        route.fulfill(status=status, content_type="text/html", body="<h1>Not allowed</h1>")
+
+    holder = contend(client, "/lock", "first")
+    page = open_page(browser, f"{server.address}#/changes")
+    page.route(LOCKS, allow_only_get)
+    visit(page, "recipes")
+    expect_holder(page, "first")
+
+    contend(client, "/lock", "second")
+    contend(client, "/other", "newcomer")
+    client.delete(holder)
+    expect_holder(page, "second")
+    expect_holder(page, "newcomer")
+    assert len(refused) == 1
+
+
 def test_a_path_and_enter_search_only_that_subtree_for_locks(
     browser: Browser, server: WebUiServer, client: KazooClient
 ) -> None:

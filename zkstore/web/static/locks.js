@@ -13,14 +13,17 @@ import { unknown } from "./unknown.js";
 import { doing } from "./writes.js";
 import { crumbs } from "./znode.js";
 
-/** A search reads up to 200,000 znodes, and this view may stay open all day. */
-const SEARCH_BACKOFF = 30;
+/** A search sleeps for as long as it works, so the pause after it is about five times its duration. */
+const SEARCH_BACKOFF = 10;
+/** The statuses with which proxies refuse a method. */
+const REFUSALS = [401, 403, 404, 405, 501];
 
 /**
  * All locks, elections and services below a znode.
  *
  * On a running server, the search only says where they are. They are then read by their paths, which is cheap in a tree
- * of any size. So a new holder shows at once, and only a new lock has to wait for the next search.
+ * of any size. So a new holder shows at once, and only a new lock has to wait for the next search. That read is a POST,
+ * so behind a proxy that allows only GET, each update is a search.
  */
 export class LocksView {
   constructor() {
@@ -32,6 +35,7 @@ export class LocksView {
     this.found = new Recipes(h("div", { class: "uses" }), (query) => this.read(query), (answer) => this.listed(answer));
     /** What the last search has found, or null if there was none for this query. @type {{paths: string[], is_cut: boolean, zxid: string} | null} */
     this.searched = null;
+    this.mayPost = true;
     this.lag = h("p", { class: "searched unknown" });
     this.search = new Refresher(this.lag, () => this.find(), (found) => this.take(found), { backoff: SEARCH_BACKOFF, pauseMs: 0, health: (found) => found });
   }
@@ -57,11 +61,26 @@ export class LocksView {
 
   /** @param {Recipes["query"]} query */
   async read(query) {
-    if (!this.isLive) return apiGet("recipes", query);
+    if (!this.isLive || !this.mayPost) return apiGet("recipes", query);
     if (!this.searched) await this.search.learn();
     if (!this.searched) throw new Error("A newer search is under way");
     const { paths, is_cut } = this.searched;
-    return { ...(await apiPost("recipes", { paths }, undefined, { path: query.path, filter: query.filter })), is_cut };
+    try {
+      return { ...(await apiPost("recipes", { paths }, undefined, { path: query.path, filter: query.filter })), is_cut };
+    } catch (error) {
+      const { kind, status } = /** @type {import("./api.js").ApiError} */ (error);
+      if (kind || !REFUSALS.includes(status)) throw error; // the API's own errors have a kind
+    }
+    this.mayPost = false;
+    this.found.refresher.backoff = SEARCH_BACKOFF;
+    this.forgetSearch();
+    return apiGet("recipes", query);
+  }
+
+  forgetSearch() {
+    this.searched = null;
+    this.search.clear();
+    this.lag.classList.remove("has-lagged");
   }
 
   /** @param {{zxid?: string}} facts */
@@ -95,9 +114,7 @@ export class LocksView {
 
   /** Search anew, and show the result. */
   async begin() {
-    this.searched = null;
-    this.search.clear();
-    this.lag.classList.remove("has-lagged");
+    this.forgetSearch();
     await fillOrExplain(this.found.element, "locks and services", () => this.found.refresher.learn());
   }
 
