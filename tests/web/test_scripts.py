@@ -246,6 +246,54 @@ def test_enter_does_not_hide_a_search_that_has_found_nothing_yet(page: Page) -> 
     assert page.evaluate(script) == [False, "/x"]
 
 
+@pytest.mark.parametrize(
+    ("at", "status", "counts"),
+    [("", 200, [1, 2, 2, 3, 3]), ("0x1", 200, [1, 1, 1, 1, 1]), ("0x1", 503, [2, 3, 4, 4, 4])],
+)
+def test_a_focus_repeats_a_search_only_if_it_has_failed_or_the_tree_has_changed(
+    page: Page, at: str, status: int, counts: list[int]
+) -> None:
+    script = f"""async ([at, status]) => {{{assets.script("search")}
+      let asked = 0;
+      window.fetch = async () => {{
+        asked++;
+        return new Response(JSON.stringify({{ found: [], looked_at: 1, error: "no leader" }}) + "\\n", {{ status }});
+      }};
+      const search = new $search.Search();
+      document.body.append(search.element);
+      const look = search.look.bind(search);
+      let looking;
+      search.look = () => (looking = look());
+      const focus = () => {{
+        search.input.blur();
+        search.input.focus();
+      }};
+      search.follow(at);
+      search.hear({{ zxid: "0x2" }});
+      search.input.value = "x";
+      await search.look();
+      const steps = [
+        focus,
+        () => {{
+          search.input.blur();
+          search.hear({{ zxid: "0x3" }});
+          focus();
+        }},
+        focus,
+        () => search.hear({{ zxid: "0x4" }}),
+        () => search.hear({{ zxid: "0x5" }}),
+      ];
+      const counts = [];
+      for (const step of steps) {{
+        step();
+        await looking;
+        counts.push(asked);
+      }}
+      return counts;
+    }}"""
+    assert page.evaluate(script, [at, status]) == counts
+
+
 def test_two_clicks_on_older_show_each_txn_once(page: Page) -> None:
     script = f"""async () => {{{assets.script("changes")}
       const txn = (zxid) => ({{ zxid, time_ms: 1, count: 0, changes: [], session: "" }});

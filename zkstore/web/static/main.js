@@ -247,6 +247,7 @@ function learnFacts(facts) {
   views.gone.hear(facts);
   views.sessions.hear(facts);
   views.recipes.hear(facts);
+  search.hear(facts);
   pane.hear(facts);
   attempt(catchUp);
   views.servers.hear(facts);

@@ -17,13 +17,19 @@ export class Search {
       "aria-label": "Search names and values",
       "aria-controls": "found",
       oninput: () => this.wait(),
-      onfocus: (/** @type {FocusEvent} */ { relatedTarget }) => (this.found.contains(/** @type {Node} */ (relatedTarget)) ? this.open() : this.look()), // earlier hits may be out of date
+      onfocus: (/** @type {FocusEvent} */ { relatedTarget }) => (this.found.contains(/** @type {Node} */ (relatedTarget)) ? this.open() : this.reopen()),
       onkeydown: (/** @type {KeyboardEvent} */ event) => this.press(event),
     });
     this.found = h("div", { id: "found", class: "found", hidden: true, onkeydown: (/** @type {KeyboardEvent} */ event) => this.move(event) });
     this.element = h("div", { class: "search", role: "search" }, icon("search"), this.input, h("kbd", {}, "/"), this.found);
     this.waiting = 0;
     this.sought = this.at = "";
+    /** The server's last zxid that the page has heard of. */
+    this.zxid = "";
+    /** The `key` of the hits, or "" if their search has failed or was aborted. */
+    this.foundKey = "";
+    /** Whether the list was opened again without a new search. */
+    this.isReused = false;
     this.stopping = new AbortController();
     document.addEventListener("click", (event) => {
       if (!this.element.contains(/** @type {Node} */ (event.target))) this.found.hidden = true;
@@ -34,11 +40,29 @@ export class Search {
     this.found.hidden = false;
   }
 
+  /** All that the hits depend on. The past and files do not change. */
+  get key() {
+    return JSON.stringify([this.input.value, this.top(), this.at || this.zxid]);
+  }
+
+  /** Show the earlier hits, or search again if they may be out of date. */
+  reopen() {
+    this.isReused = this.key === this.foundKey;
+    if (this.isReused) this.open();
+    else this.look();
+  }
+
+  /** The status lags, so the page may learn only now that the hits were out of date when it reused them. @param {{zxid?: string}} facts */
+  hear({ zxid = "" }) {
+    this.zxid = zxid;
+    if (this.isReused && !this.found.hidden && document.activeElement === this.input) this.reopen();
+  }
+
   /** Drop the hits of another point in time. @param {string} at */
   follow(at) {
     if (at === this.at) return;
     this.at = at;
-    this.sought = "";
+    this.sought = this.foundKey = "";
     this.stopping.abort();
     this.found.hidden = true;
     fill(this.found);
@@ -74,6 +98,8 @@ export class Search {
   async look() {
     const text = this.input.value;
     this.sought = text;
+    this.foundKey = text && this.key;
+    this.isReused = false;
     this.stopping.abort();
     if (!text) {
       this.found.hidden = true;
@@ -97,6 +123,7 @@ export class Search {
       if (!count) fill(status, this.top() === "/" ? `Nothing matches${when}.` : `Nothing matches in ${this.top()}${when}.`);
     } catch (error) {
       const failed = /** @type {import("./api.js").ApiError} */ (error);
+      if (signal === this.stopping.signal) this.foundKey = "";
       if (!signal.aborted) fill(status, failed.message, failed.status === 403 && ". To open a subtree that you may read, type its path and press Enter.");
     }
   }
