@@ -32,22 +32,18 @@ type Write = tuple[Txn, bytes]
 def pushed_header(part: Txn) -> Header | None:
     """Return the listing's header if this is a push's write of one. An undo's or a trial's is not."""
     if isinstance(part, SetDataTxn):
-        with suppress(listing.ListingVersionError):
-            found = listing.parse("", part.data)
-            header = None if found is None else found.header
-            if header is not None and header.zxid is None and header.version == part.version:
-                return header
+        header = listing.header_in(part.data)
+        if header is not None and header.zxid is None and header.version == part.version:
+            return header
     return None
 
 
 def _named_fleet(txn: Txn) -> tuple[str, int] | None:
     """Return the group and the number of hosts, if this can be the write that names them before a trial."""
     if isinstance(txn, SetDataTxn) and pushed_header(txn) is None:
-        with suppress(listing.ListingVersionError):
-            found = listing.parse("", txn.data)
-            header = None if found is None else found.header
-            if header is not None and header.group and header.wait is not None:
-                return header.group, header.wait
+        header = listing.header_in(txn.data)
+        if header is not None and header.group and header.wait is not None:
+            return header.group, header.wait
     return None
 
 
