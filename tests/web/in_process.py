@@ -30,6 +30,7 @@ class ApiCaller:
         self._routes = Routes(opened.routes)
         self._address = address
         self.cookie = ""
+        self.headers: dict[str, str] = {}
         near = Locality.OWNER if opened.sessions is None else Locality.LOCAL  # Files are for their owner alone.
         self.locality = near if address == "127.0.0.1" else Locality.UNTRUSTED
 
@@ -59,7 +60,7 @@ class ApiCaller:
         async def pieces() -> AsyncIterator[bytes]:
             yield body
 
-        headers = {"cookie": self.cookie, "host": "127.0.0.1"}
+        headers = {"cookie": self.cookie, "host": "127.0.0.1", **self.headers}
         request = Request(method, path, query, headers, pieces(), self._address, port=1, locality=self.locality)
         route = self._routes.find(method, path)
         assert len(body) <= route.body_bytes_max, "the server would refuse it"

@@ -227,6 +227,22 @@ async def test_all_versions_of_a_znode_are_listed_with_their_authors(tmp_path: P
         assert (await live.browser("192.0.2.7").ask("about"))["sees_past"]
 
 
+async def test_a_refusal_blames_the_password_only_if_the_caller_may_use_no_znodes(tmp_path: Path) -> None:
+    async with live_web_ui(tmp_path / "data", admin_znodes_need_login=None) as live:
+        await live.client.create("/app", b"1", acl=ALICE)
+        caller = live.browser("192.0.2.7")
+        caller.headers["authorization"] = "digest alice:pw"
+        assert (await caller.ask("znode", path="/app"))["size"] == 1
+        refusal = await caller.ask("versions", path="/app")
+        assert refusal["kind"] == "NoAuth"
+        assert "password" not in refusal["error"]
+
+        caller.headers["authorization"] = "digest alice:wrong"
+        for refusal in (await caller.ask("znode", path="/app"), await caller.ask("versions", path="/app")):
+            assert refusal["kind"] == "NoAuth"
+            assert "Your password may be wrong" in refusal["error"]
+
+
 async def test_the_tree_is_shown_at_any_point_in_time_with_what_differs_since(tmp_path: Path) -> None:
     async with live_web_ui(tmp_path / "data") as live:
         await live.client.create("/app", b"1")
