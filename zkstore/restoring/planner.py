@@ -141,7 +141,10 @@ def plan(changes: Iterable[RecordChange], *, checks_versions: bool = True, spare
 
 
 def with_acls(planned: Plan, by_path: Mapping[bytes, tuple[Acl, ...]]) -> Plan:
-    """Return a plan in which these znodes end with other ACLs. Each must be new, or keep or narrow its present ACL."""
+    """Return a plan in which these znodes end with other ACLs.
+
+    It changes or drops steps, but adds none. So an existing znode needs a SET_ACL step, unless it is to keep its ACL.
+    """
     changes = []
     for change in planned.changes:
         path, _, wanted = change
@@ -149,15 +152,15 @@ def with_acls(planned: Plan, by_path: Mapping[bytes, tuple[Acl, ...]]) -> Plan:
             change = change._replace(wanted=with_content(wanted, data_of(wanted), by_path[path]))
         changes.append(change)
 
-    # An existing znode's ACL is still set if it has a temporary entry, or had to be narrowed.
-    differing = {path for path, current, _ in changes if current is not None and acl_of(current) != by_path.get(path)}
+    # `acl_of` includes temporary entries, so a znode that has one keeps the step that removes it.
+    as_wanted = {path for path, current, _ in changes if current is not None and acl_of(current) == by_path.get(path)}
     steps = []
     for step in planned.steps:
         path = step.path.encode()
-        if path not in by_path or step.verb not in (StepVerb.CREATE, StepVerb.SET_ACL):
-            steps.append(step)
-        elif step.verb is StepVerb.CREATE or path in differing:
-            steps.append(step._replace(acl=by_path[path]))
+        if step.verb is StepVerb.SET_ACL and path in as_wanted:
+            continue
+        gets_acl = path in by_path and step.verb in (StepVerb.CREATE, StepVerb.SET_ACL)
+        steps.append(step._replace(acl=by_path[path]) if gets_acl else step)
     return planned._replace(changes=changes, steps=steps)
 
 

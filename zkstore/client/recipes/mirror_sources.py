@@ -108,8 +108,10 @@ class MirrorUpdater:
         is_held: returns whether the mirror must pause, because a reader has too many unread changes.
         notifier: wakes the current source.
         lease: the session in which the copy is being updated. Zxids can be safely compared only within one session.
-        unchecked_zxid: from this zxid on, it is not known whether a top znode that a stream omits is unreadable.
-        checked_zxid: up to this zxid, the copy also has the changes that fired no watch event.
+        top_unknown_zxid: from this zxid on, it is not known whether a top znode that the stream omits is missing or
+            unreadable. It is 0 if that must be checked at once, and infinite if it is never needed.
+        checked_zxid: up to this zxid, the copy also has the changes that fired no watch event. It is -1 before the
+            first check, and infinite with a stream, which misses no change.
         checks_each_change: whether to look for such changes after each event.
     """
 
@@ -131,7 +133,8 @@ class MirrorUpdater:
         self.lease: SessionLease | None = None
         self._wanted_lease: SessionLease | None = None
         self._wanted_zxid = -1
-        self.unchecked_zxid = self.checked_zxid = math.inf
+        self.top_unknown_zxid = math.inf
+        self.checked_zxid = math.inf
         self.checks_each_change = False
         self.is_current = False
         self.is_of_one_moment = True
@@ -151,7 +154,7 @@ class MirrorUpdater:
 
     def has_reached(self, zxid: int) -> bool:
         """Return whether the copy, with its `is_unreadable`, is as of `zxid` or later."""
-        is_top_known = zxid < self.unchecked_zxid or not self.copy.lacks_top
+        is_top_known = zxid < self.top_unknown_zxid or not self.copy.lacks_top
         return is_top_known and zxid <= min(self.copy.zxid, self.checked_zxid)
 
     def close(self) -> None:
@@ -172,9 +175,10 @@ class MirrorUpdater:
             return
 
         self.lease = lease
-        source_class = _WatchSource if reply.code else _StreamSource
-        self.unchecked_zxid = 0 if self.copy.keeps_hidden and not reply.code else math.inf
-        self.checked_zxid = -1 if reply.code else math.inf
+        has_stream = reply.code == 0
+        source_class = _StreamSource if has_stream else _WatchSource
+        self.top_unknown_zxid = 0 if has_stream and self.copy.keeps_hidden else math.inf
+        self.checked_zxid = math.inf if has_stream else -1
         source = self._source = source_class(self, connections[0])
         session.stream_receivers[source.number] = source
         try:
@@ -316,8 +320,11 @@ class _StreamSource(_Source):
 
     def _must_check_top(self) -> bool:
         """Return whether the top znode has just gone from the stream, or a caller waits to know why it is absent."""
-        wanted_zxid = max(0, min(self._updater.wanted_zxid, self._copy.zxid))
-        return self._has_updated and self._copy.lacks_top and self._updater.unchecked_zxid <= wanted_zxid
+        if not (self._has_updated and self._copy.lacks_top):
+            return False
+        unknown_zxid = self._updater.top_unknown_zxid
+        has_just_gone = unknown_zxid == 0
+        return has_just_gone or unknown_zxid <= min(self._updater.wanted_zxid, self._copy.zxid)
 
     async def _check_top(self) -> None:
         """Ask whether the top znode, which the stream does not show, is missing or unreadable."""
@@ -327,7 +334,7 @@ class _StreamSource(_Source):
         code = (await self._stat_top()).code
         if self.closed or entry_count != self._entry_count:
             return  # The reply may be older than what the stream has sent since.
-        updater.unchecked_zxid = zxid + 1
+        updater.top_unknown_zxid = zxid + 1
         changes = []
         if code == NoAuthError.code:
             copy.is_hidden = copy.is_unreadable = True
@@ -385,7 +392,7 @@ class _StreamSource(_Source):
             self._entry_count += len(entries)
             if copy.keeps_hidden and copy.lacks_top:
                 if entries:
-                    updater.unchecked_zxid = 0
+                    updater.top_unknown_zxid = 0
                 updater.notifier.notify()
             updater.publish(changes)
         if self._taken_bytes >= wire.WINDOW_BYTES // 2:
@@ -465,7 +472,10 @@ class _WatchSource(_Source):
         self._polled_s = anyio.current_time()  # Count from the end, or a slow server would get nothing but polls.
 
     async def _find_stale(self, paths: set[str], refused_children: Counter[str]) -> dict[str, bool]:
-        """Return the paths that must be read again, because they were refused or the server has another Stat."""
+        """Return the paths that must be read again, because they were refused or the server has another Stat.
+
+        `refused_children` says how many unreadable children each path may have. With any other number, it is stale.
+        """
         stale = dict.fromkeys(paths & self._refused, True)
         asked = sorted(paths - self._refused)
         for at in range(0, len(asked), _READS_IN_FLIGHT_MAX):
@@ -580,6 +590,7 @@ class _WatchSource(_Source):
         work, self._due = self._due, {}
         if checks_all:
             others = {self._copy.top, *self._children, *self._refused} - work.keys()
+            # No refused child is allowed for, so each parent of one is listed again.
             work = dict.fromkeys(work, True) | await self._find_stale(others, refused_children=Counter())
         while work and not self.closed:
             wanted = sorted((path, lists and self._copy.levels_below(path) > 0) for path, lists in work.items())

@@ -281,18 +281,21 @@ class Rounds:
         return not any(self._is_in_turn(targets[key]) for key in self._switches.asked if key in targets)
 
     def stragglers(self, targets: Targets) -> list[str]:
-        """Describe each follower that was asked to switch, and is not known to be well on PATH again."""
+        """Describe each follower that was asked to switch, and is not known to be well on the stored files again."""
         found = []
-        passed = {each.id for each in self._switches.with_verdict(Verdict.PASSED)}  # These have no way back but PATH.
-        for key, each in self._switches.asked.items():
-            if key not in targets:
-                found.append(f"{each.name} has left, and may still run the trial's files")
-            elif self._is_in_turn(targets[key]):
-                found.append(f"{each.name} has not gone back yet")
-            elif targets[key].problem and key in passed and targets[key].runs != each.runs:
-                found.append(f"{each.name} may still run the trial's files, and fails: {targets[key].problem}")
-            elif targets[key].problem:
-                found.append(f"{each.name} has gone back, but fails: {targets[key].problem}")
+        # A follower that fails its turn goes back to its previous copy. One that has passed leaves the trial's files
+        # only by applying the stored ones again, which can fail.
+        passed = {each.id for each in self._switches.with_verdict(Verdict.PASSED)}
+        for key, before in self._switches.asked.items():
+            now = targets.get(key)
+            if now is None:
+                found.append(f"{before.name} has left, and may still run the trial's files")
+            elif self._is_in_turn(now):
+                found.append(f"{before.name} has not gone back yet")
+            elif now.problem and key in passed and now.runs != before.runs:
+                found.append(f"{before.name} may still run the trial's files, and fails: {now.problem}")
+            elif now.problem:
+                found.append(f"{before.name} has gone back, but fails: {now.problem}")
         return found
 
     def _is_in_turn(self, target: Report) -> bool:

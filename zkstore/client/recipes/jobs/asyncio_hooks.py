@@ -89,8 +89,8 @@ def awaits_executor(task: Task) -> bool:
 def thread_of(task: Task) -> ThreadCall | None:
     """Return the call of `anyio.to_thread.run_sync` in which the task waits for a claim's job, or None.
 
-    The task's innermost scope is then anyio's own shield. A call has none while it waits for a free thread, or with
-    `abandon_on_cancel`, and does not count then.
+    The task's innermost scope is then anyio's own shield. A call has no such shield while it waits for a free
+    thread, or with `abandon_on_cancel`. The result is None then.
     """
     call = _thread_calls.get(task)
     if call is None:
