@@ -224,7 +224,9 @@ def test_the_command_reads_the_terminal_and_gets_ctrl_c_once(start: Start) -> No
     [
         ("/lock", "then --, then the command"),
         ("/lock echo hello", "then --, then the command"),
-        ("lock -- true", "A path looks like"),
+        ("lock -- true", "did you mean /lock?"),
+        ("/locks/ -- true", "it ends with a slash"),
+        ("// -- true", "it ends with a slash"),
         ("-w soon /lock -- true", "is not a duration"),
         ("-w 1 -n /lock -- true", "not allowed with"),
         ("--holders 0 /lock -- true", "from 1 on"),
@@ -238,3 +240,11 @@ def test_wrong_usage_is_named(line: str, text: str, capsys: pytest.CaptureFixtur
         status = leaving.code
     assert status == 2
     assert text in capsys.readouterr().err
+
+
+def test_a_path_is_utf8_in_an_ascii_locale_too(server: Server) -> None:
+    line = [sys.executable, "-m", "zkstore", "lock", "-server", server.address, "/café", "--", "true"]
+    ascii_locale = {"LC_ALL": "C", "PYTHONUTF8": "0", "PYTHONCOERCECLOCALE": "0"}
+    subprocess.run(line, env=os.environ | ascii_locale, check=True, timeout=DEADLINE_S)
+    with connect_blocking(server.address) as client:
+        assert client.exists("/café")

@@ -70,7 +70,9 @@ def main(arguments: list[str]) -> int:
     command = arguments[end + 1 :]
     if options.misplaced or not command:
         parser.error("give the lock's path, then --, then the command, as in `zkstore lock /locks/job -- ./job.sh`")
-    options.path = parser.znode_path(options.path)
+    path = decode_argument(options.path)
+    if parser.znode_path(path) != path:  # With JOB unset, /locks/$JOB would run beside the holder of the real lock.
+        parser.error(f"{path!r} is no lock's path: it ends with a slash; is a variable unset?")
     try:
         client = connect(
             options.server,
@@ -81,7 +83,7 @@ def main(arguments: list[str]) -> int:
             auth=identities_of(options),
             dial=tls_flags.dialler(options),
         )
-        lock = _lock_of(client, options, command)
+        lock = _lock_of(client, path, options, command)
     except ZkStoreError as error:
         _print_error(error)
         return 2
@@ -111,8 +113,7 @@ def _print_error(text: object) -> None:
     terminal.print_error(f"zkstore lock: {text}")
 
 
-def _lock_of(client: Client, options: argparse.Namespace, command: list[str]) -> Lock:
-    path = decode_argument(options.path)
+def _lock_of(client: Client, path: str, options: argparse.Namespace, command: list[str]) -> Lock:
     name = decode_argument(options.name or f"{command[0]} on {socket.gethostname()}, pid {os.getpid()}")
     if options.holders > 1:
         return client.semaphore(path, options.holders, name=name, cleanup=options.cleanup)
