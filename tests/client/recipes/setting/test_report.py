@@ -182,6 +182,20 @@ def test_a_group_that_refuses_the_report_is_only_logged(shared, caplog):
     run(main)
 
 
+def test_a_program_with_a_login_reports_once_its_znode_turns_out_to_be_open(shared, caplog, monkeypatch):
+    async def main():
+        async with clients(shared.address) as (writer, reader, _):
+            await reader.add_auth("digest", b"web:pw")
+            async with reader.setting("/a", int, default=0, report="/hosts"):
+                await until(lambda: "the setting of /a cannot report in /hosts" in caplog.text)
+                assert await writer.exists("/hosts") is None
+                await writer.create("/a", b"1")
+                await until(lambda: reports(writer))
+
+    monkeypatch.setattr("zkstore.client.recipes.deploy_target._REFUSED_RETRY_S", 0.05)
+    run(main)
+
+
 def test_a_wrong_group_is_refused_at_once(shared):
     async def main():
         async with connect(shared.address) as client:
