@@ -11,7 +11,7 @@ from zkstore.client.recipes.base import seconds_of
 from zkstore.client.recipes.body import new_body
 from zkstore.client.recipes.contenders import Contender, read_contenders
 from zkstore.client.recipes.guarded_commit import GuardedCommits
-from zkstore.client.recipes.jobs.counting import Jobs
+from zkstore.client.recipes.jobs.counting import BlockOwner, Jobs
 from zkstore.client.recipes.jobs.session_jobs import SessionJobs
 from zkstore.client.recipes.protected import why_gone
 from zkstore.client.reply_errors import error_for
@@ -166,7 +166,7 @@ class Held:
     def _begin(self, *, has_block: bool) -> None:
         """Count the jobs that the caller gives to threads, until `_end`."""
         self._jobs.has_block = has_block
-        self._jobs.enter(self)
+        self._jobs.enter(self, BlockOwner(anyio.get_current_task().id))
         self._session_jobs.claims.add(self._jobs)
 
     async def _end(self, withdraw: Callable[[], Awaitable[object]]) -> None:

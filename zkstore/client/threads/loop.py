@@ -185,6 +185,8 @@ class LoopThread:
         """Stop the workers, leave the client's `async with` block, and wait `CLEAN_UP_S_MAX` for the thread to end."""
         if self._root is None:
             return
+        if (claims := self.client._session.claims) is not None:
+            claims.note_closer(threading.get_ident())
         may_wait = not self.is_own_thread and not self.is_inherited
         try:
             workers = self.workers.copy() if may_wait else set()

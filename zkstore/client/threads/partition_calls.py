@@ -9,6 +9,7 @@ from collections.abc import Callable
 import anyio
 
 from zkstore.client.recipes.held import Held
+from zkstore.client.recipes.jobs.counting import BlockOwner
 from zkstore.client.recipes.lock import is_loss_error
 from zkstore.client.recipes.partitioner import HANDOVER_S, MOVED, Partitioner
 from zkstore.client.threads.loop import LoopJob, LoopThread
@@ -110,7 +111,7 @@ class PartitionCalls:
                 self._loop.soon(ended.set)
 
         self._calls.add(call)
-        held._jobs.enter(call)
+        held._jobs.enter(call, BlockOwner(is_daemon_thread=True))  # `close` waits for it in `join` instead.
         try:
             in_thread(run_call)
         except RuntimeError:  # No thread could be started.

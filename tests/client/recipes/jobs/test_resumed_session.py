@@ -6,7 +6,7 @@ import sys
 import textwrap
 import threading
 from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -20,9 +20,11 @@ from tests.client.recipes.harness import cut
 from tests.client.recipes.jobs.claims import Job, any_claim, job, lock  # noqa: F401
 from tests.waiting import DEADLINE_MS, DEADLINE_S, until, wait_until
 from zkstore.client import Client, Held, connect, connect_blocking, dial_tls
+from zkstore.client.operations import Operations
 from zkstore.client.recipes import partitioner
 from zkstore.client.recipes.jobs import session_jobs
-from zkstore.errors import LockLostError, SessionLostError
+from zkstore.client.recipes.jobs.counting import BlockOwner, Jobs
+from zkstore.errors import ConnectionLossError, LockLostError, SessionLostError, UnimplementedError
 from zkstore.testing.ports import HeldPort
 from zkstore.testing.proxy import Proxy
 from zkstore.testing.servers import Ensemble, Server
@@ -169,7 +171,7 @@ def test_a_daemon_thread_in_its_block_keeps_nothing_after_the_exit(server: Serve
         from zkstore.client import connect_blocking
         from zkstore.client.recipes.jobs import session_jobs
 
-        session_jobs.CLOSE_WAIT_S = 0.01
+        session_jobs.CLOSE_WAIT_S = {2 * DEADLINE_S}
         client = connect_blocking({server.address!r}, timeout_ms={4 * DEADLINE_MS}).open()
         holds = threading.Event()
 
@@ -185,6 +187,112 @@ def test_a_daemon_thread_in_its_block_keeps_nothing_after_the_exit(server: Serve
     ended = subprocess.run([sys.executable, "-c", textwrap.dedent(program)], capture_output=True, timeout=DEADLINE_S)
     assert (ended.returncode, ended.stderr) == (0, b"")
     wait_until(lambda: not server.sessions)
+
+
+@pytest.fixture
+def endless_wait(short_wait: None, monkeypatch: pytest.MonkeyPatch) -> None:
+    """If `close` waits for a block, the session's other ephemerals stay beyond the test's deadline."""
+    monkeypatch.setattr(session_jobs, "CLOSE_WAIT_S", 2 * DEADLINE_S)
+
+
+async def only_the_claim_stays(server: Server, job: Job) -> None:
+    async with lasting(server.address) as other:
+        await until(partial(is_gone, other, "/announced"))
+        assert await job.keeps_claim(other)
+
+
+@any_claim
+@pytest.mark.parametrize("backend", ["asyncio", "trio"])
+@pytest.mark.usefixtures("endless_wait")
+def test_close_does_not_wait_for_the_block_of_its_own_task(server: Server, claim: Callable, backend: str) -> None:
+    async def main() -> None:
+        async def work(_: Held) -> None:
+            await client.close()
+
+        began_s = anyio.current_time()
+        async with lasting(server.address) as client:
+            with suppress(LockLostError, SessionLostError):
+                await claim(client, work)
+        assert anyio.current_time() - began_s < DEADLINE_S
+
+    anyio.run(main, backend=backend)
+
+
+@pytest.mark.usefixtures("endless_wait")
+def test_a_close_in_a_block_keeps_the_claim_without_waiting_for_it(server: Server, job: Job) -> None:
+    client = connect_blocking(server.address, timeout_ms=4 * DEADLINE_MS).open()
+    client.create("/announced", ephemeral=True)
+    with suppress(LockLostError), client.lock("/claim") as job.held:
+        client.close()
+        asyncio.run(only_the_claim_stays(server, job))
+
+
+@pytest.mark.usefixtures("endless_wait")
+def test_close_keeps_the_claim_of_a_daemon_thread_without_waiting_for_it(server: Server, job: Job) -> None:
+    def hold() -> None:
+        with suppress(LockLostError), client.lock("/claim") as held:
+            job(held)
+
+    holder = threading.Thread(target=hold, daemon=True)
+    with connect_blocking(server.address, timeout_ms=4 * DEADLINE_MS) as client:
+        client.create("/announced", ephemeral=True)
+        holder.start()
+        wait_until(lambda: job.held)
+    asyncio.run(only_the_claim_stays(server, job))
+    job.may_return.set()
+    holder.join()
+
+
+@pytest.mark.parametrize(
+    ("owner", "has_block", "has_job", "is_awaited"),
+    [
+        (BlockOwner(1), True, True, False),
+        (BlockOwner(1), False, True, True),
+        (BlockOwner(2), True, False, True),
+        (BlockOwner(2, is_daemon_thread=True), True, False, False),
+        (BlockOwner(2, is_daemon_thread=True), True, True, True),
+    ],
+)
+def test_close_waits_only_for_work_that_may_end_meanwhile(
+    owner: BlockOwner, has_block: bool, has_job: bool, is_awaited: bool
+) -> None:
+    jobs = Jobs("/claim")
+    jobs.has_block = has_block
+    jobs.enter("block", owner)
+    if has_job:
+        jobs._add(Future(), lambda: True)
+    verdict = jobs.is_worth_waiting_for(closers={1})
+    jobs.leave("block")
+    assert verdict == is_awaited
+    assert jobs.is_worth_waiting_for(closers={1})
+
+
+@pytest.mark.parametrize(
+    ("is_keeper", "error", "tries"),
+    [(True, ConnectionLossError, 0), (False, UnimplementedError, 1), (False, ConnectionLossError, 2)],
+)
+def test_without_get_ephemerals_the_other_ephemerals_go_with_the_claim(
+    server: Server, job: Job, monkeypatch: pytest.MonkeyPatch, is_keeper: bool, error: type[Exception], tries: int
+) -> None:
+    async def refuse(_: Operations) -> list[str]:
+        asked.append(error)
+        raise error("/")
+
+    async def main() -> None:
+        await close_during(job, lasting(server.address))
+        async with lasting(server.address) as other:
+            await until(lambda: len(asked) >= tries)
+            assert await job.keeps_claim(other)
+            assert await other.exists("/announced")
+            await job.return_and_lose_claim(other)
+            await until(partial(is_gone, other, "/announced"))
+
+    asked = []
+    monkeypatch.setattr(Operations, "ephemerals", refuse)
+    if is_keeper:  # Without mirrors, only Keeper's feature flags are left.
+        monkeypatch.setattr("zkstore.protocol.mirror.DETECTION_PATH", b"/zookeeper/./unknown")
+    asyncio.run(main())
+    assert len(asked) == tries
 
 
 def test_close_waits_for_a_job_that_heeds_its_loss(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -12,7 +12,7 @@ from concurrent.futures import Future
 from contextlib import suppress
 from contextvars import ContextVar
 from functools import partial, update_wrapper, wraps
-from typing import Any, Final, Protocol
+from typing import Any, Final, NamedTuple, Protocol
 
 import anyio
 import anyio.lowlevel
@@ -25,6 +25,13 @@ _entered: Final[ContextVar[tuple[_Entry, ...]]] = ContextVar("entered", default=
 """The claims of this context. One that has ended stays until the next begins, because any task may end it."""
 
 _log = logging.getLogger(__name__)
+
+
+class BlockOwner(NamedTuple):
+    """The task or thread in which a block is open. `id` is None if that is not known."""
+
+    id: int | None = None
+    is_daemon_thread: bool = False
 
 
 class Jobs:
@@ -43,6 +50,7 @@ class Jobs:
         self.has_block = True
         self._is_wanted = True
         self._blocks: dict[object, BaseException | None] = {}  # each with the exception that was handled at its start
+        self._owners: dict[object, BlockOwner] = {}  # by block
         self._jobs: dict[Future[Any], Callable[[], bool]] = {}  # each with a test of whether its wait was cancelled
         self._wakers: set[Callable[[], None]] = set()
 
@@ -60,14 +68,27 @@ class Jobs:
     def need_claim(self) -> bool:
         return self._is_wanted and self.are_running
 
-    def enter(self, block: object) -> None:
+    def is_worth_waiting_for(self, closers: set[int]) -> bool:
+        """Return whether `close` should wait for this claim. `closers` has the ids of the tasks and threads in `close`.
+
+        Their own blocks cannot end meanwhile. A daemon thread usually stays in its block until the process exits.
+        """
+        owners = list(self._owners.copy().values()) if self.has_block else []
+        if any(owner.id in closers for owner in owners):
+            return False
+        return self.are_in_threads or not any(owner.is_daemon_thread for owner in owners)
+
+    def enter(self, block: object, owner: BlockOwner | None = None) -> None:
         """Count the jobs of this context, and of the tasks that it starts, until `leave`. `block` is only a key."""
+        if owner is not None:
+            self._owners[block] = owner
         self._blocks[block] = sys.exception()
         _enter(_Entry(self))
 
     def leave(self, block: object) -> None:
         """End a block, unless it has ended already. Call this while its exception, if any, is being handled."""
         error = sys.exception()
+        self._owners.pop(block, None)
         if self._blocks.pop(block, error) is not error:
             self.is_interrupted = True
         if not self._blocks and not self.is_interrupted:

@@ -1,16 +1,19 @@
 """Keeps a session that its client has left, for the claims under which something still works.
 
 The client's event loop may end next, so a thread with a loop of its own resumes the session. It deletes the other
-ephemeral znodes at once, and each claim when its work has ended. Then it closes the session.
+ephemeral znodes at once, and each claim when its work has ended. Then it closes the session. On a server that lacks
+getEphemerals, the other znodes stay until then.
 """
 
 import os
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
+from typing import Final
 
 import anyio
 
+from zkstore.client import extensions, keeper_requests
 from zkstore.client.background import exit_hooks, green
 from zkstore.client.chroot import Chroot
 from zkstore.client.operations import Operations
@@ -21,7 +24,11 @@ from zkstore.client.session.frames import CLOSE_S_MAX
 from zkstore.client.session.session import Session
 from zkstore.client.session_lease import SessionLease
 from zkstore.common.system import clock_s
-from zkstore.errors import NoAuthError, NoNodeError, UnimplementedError, ZkStoreError
+from zkstore.errors import ConnectionLossError, NoAuthError, NoNodeError, UnimplementedError, ZkStoreError
+from zkstore.protocol.keeper import Feature
+
+_LOST_LISTINGS_MAX: Final = 2
+"""A server that lacks getEphemerals may disconnect without a reply. One lost reply may be chance, but hardly two."""
 
 type RunLoop = Callable[[Callable[[], Awaitable[None]]], object]
 """Runs an async function in a new event loop."""
@@ -36,6 +43,7 @@ class ResumedSession:
         self._chroot = chroot
         self._claims = claims
         self._ops = Operations(session, chroot, session.watches)
+        self._lost_listings = 0
         self._others_are_gone = ThreadSafeLatch()
         self._pid = os.getpid()
         self._running = green.original("_thread", "allocate_lock")()  # It is locked while the thread runs.
@@ -117,14 +125,34 @@ class ResumedSession:
         async def attempt() -> None:
             # List them anew after a lost reply, because another session may have taken a name since.
             await ops.sync()
-            for path in await ops.ephemerals():
+            for path in await self._list_ephemerals():
                 if path not in kept:
                     with suppress(NoNodeError, NoAuthError):  # What cannot be deleted goes with the session.
                         await ops.delete(path)
 
-        with suppress(UnimplementedError):
-            await retry(attempt)
+        await retry(attempt)
         self._others_are_gone.set()
+
+    async def _list_ephemerals(self) -> list[str]:
+        """Return the session's ephemeral znodes, or none if the server cannot list them.
+
+        Such a server disconnects when it is asked, and the delete of a claim would wait for the next connection.
+        """
+        if self._lost_listings == _LOST_LISTINGS_MAX or await self._is_on_keeper():
+            return []
+        try:
+            return await self._ops.ephemerals()
+        except UnimplementedError:  # Apache ZooKeeper before 3.6
+            return []
+        except ConnectionLossError:
+            self._lost_listings += 1
+            raise
+
+    async def _is_on_keeper(self) -> bool:
+        """Return whether the server is ClickHouse Keeper. zkstore has its feature flags too, but also has mirrors."""
+        if await extensions.has_mirrors(self._session):
+            return False
+        return await keeper_requests.has(self._session, Feature.FILTERED_LIST)
 
     async def _release(self, jobs: Jobs) -> None:
         await jobs.wait()

@@ -34,6 +34,7 @@ class SessionJobs:
         self.claims: set[Jobs] = set()
         self._session = lease._session
         self._chroot = lease.client._chroot
+        self._closers: set[int] = set()
         self._resumed: ResumedSession | None = None
         # The resumed session gets the same kind of loop, because the user's `dial` may need that.
         self._run_loop: RunLoop
@@ -52,11 +53,14 @@ class SessionJobs:
             life.claims = cls(lease)
         return life.claims
 
+    def note_closer(self, closer_id: int) -> None:
+        self._closers.add(closer_id)
+
     async def leave_to_thread(self) -> bool:
         try:
             with anyio.move_on_after(CLOSE_WAIT_S, shield=True):
-                while running := self._running():
-                    for jobs in running:
+                while awaited := [jobs for jobs in self._running() if jobs.is_worth_waiting_for(self._closers)]:
+                    for jobs in awaited:
                         await jobs.wait()
         finally:  # The end of an asyncio loop cancels even a shielded wait.
             self._resume_if_needed()

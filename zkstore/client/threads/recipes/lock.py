@@ -17,6 +17,7 @@ from zkstore.client import loops
 from zkstore.client.background import green
 from zkstore.client.recipes import asyncio_body  # noqa: F401 - The client's thread must not import it during a fork.
 from zkstore.client.recipes.held import Held
+from zkstore.client.recipes.jobs.counting import BlockOwner
 from zkstore.client.recipes.lock import Election, Lock
 from zkstore.client.threads.callbacks import call_back, check_callback
 from zkstore.client.threads.loop import LoopThread, OpenBlock, ParentsLockError
@@ -194,7 +195,7 @@ class BlockingLock(ContextWrapper[Lock]):
 def keep_for_this_thread(held: Held, block: OpenBlock[Any]) -> None:
     """Keep the claim until this thread has left `block`, even if the client is closed meanwhile."""
     block.on_leave = partial(held._jobs.leave, block)
-    held._jobs.enter(block)
+    held._jobs.enter(block, BlockOwner(threading.get_ident(), threading.current_thread().daemon))
     if held._lease._is_closed:  # `close` may have looked before this thread had entered.
         raise SessionLostError("the client is closed")
 
