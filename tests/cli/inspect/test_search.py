@@ -1,4 +1,4 @@
-"""`inspect find` and `inspect grep` search the history, or say that they did not."""
+"""`inspect find` and `inspect grep` can search the history, and a plain `grep` says that it did not."""
 
 import json
 import shlex
@@ -49,10 +49,14 @@ def without_zxids(lines: list[str]) -> list[str]:
 @pytest.mark.parametrize("source", ["all.zkb", "data", "{server}"])
 def test_a_search_of_the_tree_names_the_option_that_finds_an_old_value(run: Run, source: str) -> None:
     assert "were not searched; --history searches them too" in run(f"{source} grep old", 1)[1]
-    assert "deleted znodes were not searched" in run(f"{source} find gone", 1)[1]
     found = run(f"{source} grep password --history")[0]
     assert without_zxids(found) == ["/db: password=old", "/db: password=new", "/gone: password=gone"]
     assert without_zxids(run(f"{source} find gone --history")[0]) == ["/gone"]
+
+
+@pytest.mark.parametrize("search", ["find db", "grep new -c", "grep new --json"])
+def test_find_a_count_and_json_print_no_note(run: Run, search: str) -> None:
+    assert run(f"all.zkb {search}")[1] == ""
 
 
 def test_a_backup_without_history_has_nothing_more_to_search(run: Run) -> None:

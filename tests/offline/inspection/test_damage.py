@@ -167,7 +167,7 @@ def test_an_intact_copy_is_shown_completely(made: Made) -> None:
         code, out, errors = run([str(made.root), *command])
         assert code == 0, f"{command}: {errors}"
         assert out
-        if command[0] in ("find", "grep"):
+        if command[0] == "grep":
             assert errors.endswith("were not searched; --history searches them too\n") and errors.count("\n") == 1
         else:
             assert not errors

@@ -42,9 +42,11 @@ def run(context: Context) -> int:
     if options.history:
         return _search_history(context, matches)
     code = _search_tree(context, matches)
-    if _may_have_history(context):
-        skipped = "deleted znodes" if context.command == "find" else "earlier values and deleted znodes"
-        context.screen.note(f"zkstore inspect: {skipped} were not searched; --history searches them too")
+    is_for_a_program = options.count or context.screen.is_json
+    if context.command == "grep" and not is_for_a_program and _may_have_history(context):
+        context.screen.note(
+            "zkstore inspect: earlier values and deleted znodes were not searched; --history searches them too"
+        )
     return code
 
 
