@@ -11,10 +11,7 @@ from pathlib import Path
 from socket import gethostname
 from typing import Any, BinaryIO, Final
 
-import trio
-
-from zkstore.cli.common import credentials, live_source, server_options, terminal, tls_flags, znode_slips
-from zkstore.cli.common.connecting import client_of
+from zkstore.cli.common import credentials, live_source, server_options, terminal, tls_flags
 from zkstore.cli.common.copying import SOURCE_HELP, add_allow_stale, open_for_copy, stale_text
 from zkstore.cli.common.parsing import Parser, byte_count, positive
 from zkstore.cli.common.progress import progress_to_stderr
@@ -253,8 +250,6 @@ def _write(
 ) -> BackupSummary:
     live_source.refuse_login_for_files(options.source, options)
     with open_for_copy("backup", options, report, must_be_current=bool(rotation)) as (source, zxid):
-        if _may_be_znode(options) and znode_slips.is_znode_of(source, zxid, options.file):
-            raise _znode_refusal(options.file)
         if options.at is None and (why := why_stopped_member_lags(source.info)):
             report.warn(why)
         if options.history and source.info.is_apaches and source.info.has_segments:
@@ -277,8 +272,6 @@ def _write(
 def _write_remote(
     options: argparse.Namespace, report: Report, rotation: Rotation | None, progress: Callable[[str], None]
 ) -> BackupSummary:
-    if _may_be_znode(options) and trio.run(_is_znode_on_server, options):
-        raise _znode_refusal(options.file)
     check = _room_check(options.file, rotation)
     if options.finds_server:
         check = live_source.beside_local_server(check)
@@ -294,29 +287,6 @@ def _write_remote(
     if result.unrecorded is not None:
         terminal.print_error(f"{_UNRECORDED}: {result.unrecorded}")
     return result.written
-
-
-def _may_be_znode(options: argparse.Namespace) -> bool:
-    """Return whether the user may have given a znode's path as FILE.
-
-    A name with an ending such as .zkb is a file's, so a scheduled backup is never held up by a look at the tree.
-    """
-    return not options.keep and not options.file.suffix and znode_slips.may_be_znode(options.file)
-
-
-async def _is_znode_on_server(options: argparse.Namespace) -> bool:
-    with suppress(ZkStoreError):  # The backup itself reports why it cannot read.
-        async with client_of(options.server, options, read_only=options.allow_stale) as client:
-            return await client.exists(str(options.file)) is not None
-    return False
-
-
-def _znode_refusal(file: Path) -> StorageError:
-    return znode_slips.refusal(
-        file,
-        f"A backup always has the whole tree; name its file, such as {file.name}.zkb. `zkstore restore` with --subtree"
-        " later puts one subtree back",
-    )
 
 
 def _summary(out: str, written: BackupSummary) -> dict[str, Any]:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import argparse
-import shlex
 import sys
 from collections.abc import Callable
 from functools import partial
@@ -11,7 +10,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from zkstore.apache.conversion import EXPORT_SKIPPED_EPOCHS
-from zkstore.cli.common import live_source, server_options, terminal, znode_slips
+from zkstore.cli.common import live_source, server_options, terminal
 from zkstore.cli.common.copying import SOURCE_HELP, add_allow_stale, open_for_copy, open_server_for_copy, stale_text
 from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.progress import progress_to_stderr
@@ -80,10 +79,6 @@ def _export(options: argparse.Namespace, report: Report) -> Result:
         live_source.refuse_login_for_files(options.source, options)
         opened = open_for_copy("export", options, report, is_extract=is_sqlite)
     with opened as (source, zxid):
-        if znode_slips.is_znode_of(source, zxid, options.out):
-            command = shlex.join(["zkstore", "inspect", str(options.source), "tree", str(options.out)])
-            advice = f"An export has the whole tree; name it like {options.out.name}.out. `{command}` shows a subtree"
-            raise znode_slips.refusal(options.out, advice)
         if is_sqlite:
             value = _write_sqlite(options, source, zxid, progress)
         else:

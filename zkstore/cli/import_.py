@@ -1,12 +1,10 @@
 """`zkstore import`: creates a data directory from an Apache ZooKeeper server's files, or from JSON lines."""
 
 import argparse
-import os
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
-from zkstore.cli.common import znode_slips
 from zkstore.cli.common.parsing import Parser, positive
 from zkstore.cli.common.progress import NEW_DIRECTORY_STEPS, progress_to_stderr
 from zkstore.cli.common.start_advice import start_advice, tree_fields, tree_text
@@ -101,12 +99,6 @@ def _import_lines(options: argparse.Namespace, report: Report, progress: Progres
         )
     new_directory.require_empty(options.directory)
     lines = jsonlines_reader.read(options.source, progress, options.line_bytes_max)
-    if znode_slips.may_be_znode(options.directory) and os.fsencode(options.directory) in lines.records:
-        advice = (
-            "Import into another directory; `zkstore restore DIR --subtree PATH --to HOST:PORT` then puts a subtree"
-            " into a running server. If you do want the data directory there, first make it with mkdir"
-        )
-        raise znode_slips.refusal(options.directory, advice)
     # `conclude` requires a report for the source. It is empty, because the reader raises at the first flaw.
     report.include(Report(options.source))
     with gc_paused():

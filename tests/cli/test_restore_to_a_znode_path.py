@@ -1,4 +1,4 @@
-"""A znode's path in the place of a new local file is refused, and an ordinary local path is not."""
+"""`restore` refuses a znode's path in the place of a new directory. Other commands write to such a path."""
 
 import shlex
 from collections.abc import Callable, Iterator
@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from zkstore.cli.common import znode_slips
+from zkstore.cli import restore
 from zkstore.cli.main import main
 from zkstore.client import connect_blocking
 from zkstore.offline.inspection.source import open_source
@@ -14,9 +14,7 @@ from zkstore.testing import Server
 
 Run = Callable[..., str]
 
-WRITERS = [
-    "restore a.zkb {path}",
-    "restore {server} {path}",
+OTHER_WRITERS = [
     "export --format jsonl a.zkb {path}",
     "import a.jsonl {path}",
     "backup a.zkb {path}",
@@ -47,7 +45,13 @@ def run(server: Server, capsys: pytest.CaptureFixture[str]) -> Run:
     return run
 
 
-@pytest.mark.parametrize("line", WRITERS)
+@pytest.mark.parametrize("line", OTHER_WRITERS)
+def test_other_commands_write_to_a_path_that_is_also_a_znode(run: Run, tmp_path: Path, line: str) -> None:
+    run(line, tmp_path / "shop", 0)
+    assert (tmp_path / "shop").exists()
+
+
+@pytest.mark.parametrize("line", ["restore a.zkb {path}", "restore {server} {path}"])
 def test_a_znodes_path_is_refused_and_another_new_path_is_written(run: Run, tmp_path: Path, line: str) -> None:
     assert "this is a znode's path" in run(line, tmp_path / "shop", 1)
     assert not (tmp_path / "shop").exists()
@@ -71,10 +75,10 @@ def test_both_ways_that_a_refused_restore_names_work(run: Run, server: Server, t
 
 def test_zookeepers_own_znode_does_not_count(server: Server) -> None:
     with open_source(server.data_dir) as source:
-        assert not znode_slips.is_znode_of(source, None, Path("/zookeeper"))
+        assert not restore._is_znode_of(source, None, Path("/zookeeper"))
 
 
 def test_the_guard_reads_no_old_txns_which_may_be_damaged(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     with open_source(server.data_dir.parent / "a.zkb") as source:
         monkeypatch.delattr(type(source), "txns")
-        assert not znode_slips.is_znode_of(source, None, Path("/no-such-directory"))
+        assert not restore._is_znode_of(source, None, Path("/no-such-directory"))
