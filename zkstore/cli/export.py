@@ -85,11 +85,12 @@ def _export(options: argparse.Namespace, report: Report) -> Result:
             # While it is read, `content` notes the znodes whose data `zkstore forget` has replaced with a placeholder.
             view = source.whole_view(zxid)
             content = NotedContent(view)
+            roles = view.get(ROLES)  # After a long export, a busy server may have overwritten this tree.
             is_for_a_server = options.format == "apache"
             write = _write_apache if is_for_a_server else _write_lines
             value = write(options, source, content, progress)
             content.forgotten.add_to(source.report, is_failure=is_for_a_server)
-            if (parent := view.get(ROLES)) and stat_of(parent).num_children:
+            if roles and stat_of(roles).num_children:
                 source.report.warn(_HAS_ROLES)
     if not value:  # The export itself went to stdout, so print no summary.
         return Result()
