@@ -66,12 +66,10 @@ def test_put_takes_a_dash_for_a_mistaken_pipe(run, tmp_path):
     assert run("get /a --raw") == "-"
 
 
-def test_put_takes_an_at_sign_before_a_files_name_for_a_mistake(run, tmp_path):
+def test_put_stores_an_at_sign_before_a_files_name_as_it_is(run, tmp_path):
     (tmp_path / "file").touch()
-    assert f"zkstore put /a --file {tmp_path}/file" in run(f"put /a @{tmp_path}/file", 2)
-    for words in (f"-- @{tmp_path}/file", "@daily", "@" + "x" * 300):
-        run(f"put /a {words}")
-        assert run("get /a --raw") == words.removeprefix("-- ")
+    run(f"put /a @{tmp_path}/file")
+    assert run("get /a --raw") == f"@{tmp_path}/file"
 
 
 def test_locks_shows_a_holder_as_the_shell_does(run, server):

@@ -1,13 +1,10 @@
 """The shell's commands that also run without the word `shell`, such as `zkstore get`."""
 
-import re
-from pathlib import Path
-
 from zkstore.cli.common.parsing import Parser
 from zkstore.cli.shell import program
 from zkstore.cli.shell.commands import COMMANDS
 from zkstore.cli.shell.help_pages import PAGES, wants_help
-from zkstore.cli.shell.syntax import FILE, Command, CommandLine, UnknownOptionError, UsageError
+from zkstore.cli.shell.syntax import Command, UnknownOptionError, UsageError
 
 
 def main(arguments: list[str]) -> int:
@@ -29,19 +26,10 @@ def main(arguments: list[str]) -> int:
     except UsageError as error:
         problem = str(error).removeprefix(f"{name} {command.usage}").strip()
         parser.error(problem or f"an argument is missing, as in `zkstore {PAGES[name].example}`")
-    _refuse_slips(parser, line, own)
-    options.command = [name, *own]
-    return program.run(options)
-
-
-def _refuse_slips(parser: Parser, line: CommandLine, own: list[str]) -> None:
-    """Exit with a usage error for a key or a value that is written as other stores take it."""
     if line.words and (path := parser.znode_path(line.word(0))) != line.word(0):
         parser.error(f"a path does not end with a slash; did you mean {path}?")
-    value = line.word(1)
-    # consul and curl would read the file. A plain word such as @daily stays a value, whatever this folder holds.
-    if re.fullmatch(r"@.*[./].*", value) and "--" not in own and Path(value[1:]).is_file():
-        parser.error(f"{value} names a file; use {FILE} for its content, or put -- before it to store this word")
+    options.command = [name, *own]
+    return program.run(options)
 
 
 def _parser(command: Command) -> Parser:
