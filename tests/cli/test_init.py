@@ -229,6 +229,17 @@ def test_a_change_of_servers_keeps_edits_and_secrets_and_reuses_no_id(init: Init
     assert profile.load(shop).server == "zk1:2281,zk2:2281,a:2281,c:2281/shop"
 
 
+def test_a_client_needs_its_folder_again_only_if_more_than_the_browsers_authority_is_new(init: Init) -> None:
+    init("zk1 --client shop")
+    (ENSEMBLE / "client-shop/browser.pem").unlink()
+    assert "to their clients again" not in init("--upgrade")
+    assert files()["client-shop/browser.pem"] == files()["browser.pem"]
+    output = init("--alias lb.example.org")
+    assert "to their clients again" not in output
+    assert "If you use browser.pem, load it again" in output
+    assert "Give these folders to their clients again: client-shop." in init("--renew")
+
+
 def test_a_renewal_changes_every_certificate_and_no_key(init: Init) -> None:
     init("zk1 --client shop")
     before = files()

@@ -16,7 +16,7 @@ from zkstore.cli.common.parsing import Parser
 from zkstore.client.connect_string import PORT
 from zkstore.errors import ConfigError, StorageError
 from zkstore.provisioning import wheels
-from zkstore.provisioning.folder import BROWSER, PROMETHEUS, Folder, client_folder, has_ensemble, opened
+from zkstore.provisioning.folder import BROWSER, PROMETHEUS, Folder, client_folder, opened
 from zkstore.provisioning.inventory import PODS, PROGRAM, SUPER, Inventory, parse_host
 from zkstore.provisioning.keys import FORMER_LOGIN, LOGIN
 from zkstore.provisioning.server_files import DEPLOYER
@@ -81,7 +81,7 @@ def _check_mode(parser: Parser, options: argparse.Namespace, *, is_new: bool) ->
         parser.error(f"{later[0]} is for an ensemble that exists; do not name its hosts again")
     if options.recover and (is_new or later):
         parser.error("--recover finds the hosts in the servers' files; make other changes in a separate run")
-    if not is_new or has_ensemble(options.dir):
+    if not is_new:
         _refuse_options_for_new(parser, options)
     has_task = any((is_new, later, options.recover, options.client, options.alias, options.wheels))
     if not has_task:
@@ -223,8 +223,8 @@ def _client_steps(folder: Folder, changed: Sequence[str], new_clients: Sequence[
     if new_clients:
         yield f"Over HTTPS, a client needs port 8080, and trusts the {BROWSER} in its folder (`zkstore manual http`)."
 
-    others = [client_folder(name) for name in inventory.clients if name not in (SUPER, *new_clients)]
-    if stale := [name for name in others if name in changed]:
+    others = [name for name in inventory.clients if name not in (SUPER, *new_clients)]
+    if stale := [client_folder(name) for name in others if folder.has_new_files_for(name)]:
         yield f"Give these folders to their clients again: {', '.join(stale)}."
     if not is_new and (stale := [name for name in (PROMETHEUS, BROWSER) if name in changed]):
         yield f"If you use {' or '.join(stale)}, load it again."

@@ -19,6 +19,7 @@ from datetime import timedelta
 from pathlib import Path
 from typing import Final
 
+from zkstore.client.connect_string import PORT
 from zkstore.common import file_status
 from zkstore.errors import ConfigError, DirectoryUnusableError
 from zkstore.provisioning import certificates, change_log, client_files, keys, recovery, server_files, wheels
@@ -37,11 +38,6 @@ _INVENTORY: Final = "inventory.json"
 def client_folder(name: str) -> str:
     """Return the name of a client's folder."""
     return f"client-{name}"
-
-
-def has_ensemble(path: Path) -> bool:
-    """Return whether `zkstore init` has written an ensemble into this folder."""
-    return os.path.lexists(path / _INVENTORY)
 
 
 @contextmanager
@@ -109,6 +105,11 @@ class Folder:
         files = self._files
         if file_status.exists(self.path / _INVENTORY) and (inventory is not None or files.read(keys.AUTHORITY)):
             advice = "Use --add, --remove, --client or --renew for it, or --dir for another ensemble"
+            if inventory is not None and inventory.has_plain_port:
+                advice += (
+                    f". --plain-port stands for the line clientPort={PORT} in the zoo.cfg of each server's folder; see"
+                    " `zkstore manual maintain-service`"
+                )
             raise DirectoryUnusableError(
                 "an ensemble is here already, and is unchanged", where=self.path, advice=advice
             )
@@ -261,6 +262,11 @@ class Folder:
     def has_new_certificates(self) -> bool:
         """Whether this run issues a certificate for a server or a client."""
         return any(name.endswith(("/server.pem", "/client.pem")) for name in self._files.pending)
+
+    def has_new_files_for(self, client: str) -> bool:
+        """Return whether this run changes a client's folder. browser.pem does not count: only HTTPS needs it."""
+        prefix = f"{client_folder(client)}/"
+        return any(name.startswith(prefix) and name != prefix + BROWSER for name in self._files.pending)
 
     @property
     def enforces_revocations(self) -> bool:

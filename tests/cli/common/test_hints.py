@@ -90,7 +90,8 @@ def test_a_word_like_a_subcommand_names_a_backup_only_as_a_path(run: Run) -> Non
 
 def test_init_says_which_option_does_nothing_for_an_ensemble_that_exists(run: Run) -> None:
     run("init zk1 --plain-port --program /opt/zkstore")
-    assert "clientPort=2181" in run("init zk1 --plain-port", 2)
+    assert "clientPort=2181" in run("init zk1 --plain-port", 1)
+    assert "an ensemble is here already" in run("init zk1 --program /opt/zkstore", 1)
     assert "--valid-for had no effect" in run("init --upgrade --valid-for 90d")
     assert "--valid-for had no effect" not in run("init --client shop --valid-for 90d")
 
