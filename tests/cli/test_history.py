@@ -290,6 +290,18 @@ def test_a_closed_port_is_explained(shop: Shop, top: str, capsys: Captured) -> N
 
 
 @pytest.mark.usefixtures("from_afar")
+@pytest.mark.parametrize("selection", ["{top}", "{top}/missing", "{top} --merge"])
+def test_an_undo_that_fails_without_super_names_the_operators_ways(
+    shop: Shop, top: str, capsys: Captured, selection: str
+) -> None:
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        port = ["--admin-port", str(closed.getsockname()[1])]
+        assert main(["undo", *selection.format(top=top).split(), *shop.dev, *port]) == 1
+    assert "use super's profile or --auth-file, or name a data directory" in capsys.readouterr().err
+
+
+@pytest.mark.usefixtures("from_afar")
 def test_reads_go_on_to_the_next_server_but_writes_are_sent_once(
     shop: Shop, top: str, capsys: Captured, monkeypatch: pytest.MonkeyPatch
 ) -> None:

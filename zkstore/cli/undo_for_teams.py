@@ -23,6 +23,9 @@ from zkstore.restoring.openings import Choice
 
 _EFFECTS: Final = ("new_access", "access", "live_ephemerals", "cautions")
 _EARLIER: Final = 'To undo an earlier change, name the znode itself, or add a time, such as --since "10m ago"'
+_AS_OPERATOR: Final = (
+    "If you are the operator, use super's profile or --auth-file, or name a data directory or a backup as SOURCE"
+)
 _OLD_ACLS: Final = (
     "To bring back the old ACLs too, preview with --old-acls and without --apply, because they may admit a leaver"
 )
@@ -39,6 +42,11 @@ def run(parser: Parser, options: argparse.Namespace) -> int:
     except RefusalError as error:
         if is_last and error.kind == "NoAuth" and path in error.message:
             error.add_note(f"you have asked for the last txn at or below {path_text(path.encode())}. {_EARLIER}")
+        if error.kind == "NoAuth":
+            error.add_note(_AS_OPERATOR)
+        raise
+    except StorageError as error:  # A mistyped password of super leads here too, and so does a server of Apache.
+        error.add_note(_AS_OPERATOR)
         raise
     if preview["acls_reverted"] and options.acl_choice is not Choice.OLD:
         raise StorageError(
@@ -86,10 +94,11 @@ def run(parser: Parser, options: argparse.Namespace) -> int:
 
 def _refuse_what_needs_super(options: argparse.Namespace) -> None:
     if options.deleted is not None:
-        raise StorageError("only super can bring back deleted znodes", advice="Ask your operator")
+        raise StorageError("only super can bring back deleted znodes", advice=f"Ask your operator. {_AS_OPERATOR}")
     if options.merge or options.until is not None:
         raise StorageError(
-            "only super can use --merge, --resume and --until", advice="Undo by a znode's PATH, --txn or --since"
+            "only super can use --merge, --resume and --until",
+            advice=f"Undo by a znode's PATH, --txn or --since. {_AS_OPERATOR}",
         )
 
 
