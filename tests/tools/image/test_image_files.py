@@ -2,6 +2,9 @@
 
 import base64
 import re
+import shlex
+import subprocess
+import sys
 import tomllib
 from pathlib import Path
 from typing import Any, cast
@@ -84,6 +87,22 @@ def test_every_link_leads_to_a_script_of_the_image() -> None:
     copied = (FILES / "Containerfile").read_text()
     assert len(dict(rows)) == len(rows) > 0
     assert [script for _, script in rows if Path(script).name not in copied] == []
+
+
+@pytest.mark.parametrize(("given", "chosen"), [("", "quick"), ("optimized", "optimized")])
+def test_without_a_compiler_the_build_is_quick_unless_one_is_named(given: str, chosen: str) -> None:
+    (choice,) = re.findall(r"(?ms)^RUN (if .*? fi) ", (FILES / "Containerfile").read_text())
+    choice = choice.replace("/source", ".").replace("/opt/build/bin/python", shlex.quote(sys.executable))
+    result = subprocess.run(
+        ["/bin/sh", "-c", f'{choice} && echo "$ZKSTORE_BUILD"'],
+        cwd=FILES.parents[1],
+        env={"ZKSTORE_BUILD": given, "CC": "no-such-compiler"},
+        capture_output=True,
+        text=True,
+        check=True,
+    )
+    assert result.stdout == f"{chosen}\n"
+    assert ("cannot make the optimized build" in result.stderr) == (not given)
 
 
 def test_every_selector_matches_the_pods_of_the_stateful_set() -> None:
