@@ -183,6 +183,12 @@ def test_no_line_of_the_table_applies_a_preview_or_deletes_a_subtree() -> None:
         ("backup list", "inspect DIR snapshots"),
         ("backup verify a.zkb", "verify a.zkb"),
         ("shell blame /shop", "history --server localhost:2181 /shop"),
+        ("shell --server 127.0.0.1:1/app blame /a", "history --server 127.0.0.1:1 /app/a"),
+        ("shell --server 127.0.0.1:1/app history /a", "history --server 127.0.0.1:1 /app/a"),
+        ("restore /shop", "undo /shop"),
+        ("restore /shop", "restore FILE --subtree /shop --to 127.0.0.1:2181 --dry-run"),
+        ("export /shop", "tree /shop --data --json"),
+        ("export /shop shop.json", "tree /shop --data --json"),
         ("inspect search a.zkb postgres", "inspect a.zkb grep postgres"),
         ("inspect a.zkb histroy /shop", "inspect a.zkb history /shop"),
         ("inspect a.zkb /shop", "inspect a.zkb get /shop"),
@@ -201,6 +207,21 @@ def test_every_hint_of_inspect_is_a_valid_command(lines: Lines, word: str) -> No
 def test_a_line_acts_on_the_server_that_the_guess_has_named(lines: Lines, option: str) -> None:
     assert lines(f"del /a {option}")[0] == "shell --server 127.0.0.1:1 delete /a"
     assert lines(f"du /a {option}")[0] == "inspect 127.0.0.1:1 du /a"
+
+
+def test_a_chroot_moves_into_the_path_of_a_command_that_takes_none(lines: Lines) -> None:
+    assert lines("del /a --server 127.0.0.1:1/app")[0] == "shell --server 127.0.0.1:1/app delete /a"
+    assert lines("du /a --server 127.0.0.1:1/app")[0] == "inspect 127.0.0.1:1 du /app/a"
+    assert lines("du --server 127.0.0.1:1/app")[0] == "inspect 127.0.0.1:1 du /app"
+
+
+def test_the_shells_hint_keeps_its_login_but_no_password(capsys: pytest.CaptureFixture[str]) -> None:
+    assert exit_code(["shell", "--server", "127.0.0.1:1", "--auth", "digest:me:secret", "blame", "/a"]) == 2
+    assert commands_in(capsys.readouterr().err) == ["history --server 127.0.0.1:1 --auth ... /a"]
+
+
+def test_a_path_in_a_local_folder_is_not_taken_for_a_znode(tmp_path: Path) -> None:
+    assert guesses.for_wrong_usage(["restore", str(tmp_path / "missing.zkb")]) == ""
 
 
 def test_a_line_with_an_address_follows_the_environment(lines: Lines, monkeypatch: pytest.MonkeyPatch) -> None:

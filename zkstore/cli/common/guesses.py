@@ -7,7 +7,7 @@ import os
 import re
 import shlex
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import pairwise
 from typing import Final
 
@@ -54,6 +54,11 @@ _WITHOUT_SERVER: Final = (
 )
 _WITH_SOURCE: Final = ("inspect", "export", "restore", "diff")
 """The commands that take a server as an argument. They get only the login."""
+_WITH_CHROOT: Final = (
+    *("shell", "get", "put", "ls", "tree", "watch", "locks", "lock"),
+    *("push", "follow", "hosts", "access", "forget"),
+)
+"""The commands that take a chroot after the servers. The others take the server's own paths."""
 
 _NEED_NO_ARGUMENT: Final = (
     *("serve", "status", "top", "limits", "link", "shell", "locks", "tree", "manual", "failpoints"),
@@ -129,7 +134,13 @@ def for_task(typed: Sequence[str]) -> str:
 
 def for_wrong_usage(typed: Sequence[str]) -> str:
     """Return the hint for a line that begins with a command but means another task, such as `lock list`; or ""."""
-    return _look_up(_read(typed), _two_words)
+    guess = _read(typed)
+    return _look_up(guess, _two_words) or _look_up(guess, _znode_for_file)
+
+
+def login_in(typed: Sequence[str]) -> list[str]:
+    """Return the options of a line that say as whom to connect, without a password."""
+    return _read(typed).login
 
 
 def without_password(words: Sequence[str]) -> list[str]:
@@ -237,6 +248,13 @@ def _two_words(guess: _Guess) -> Iterator[_Reading]:
         yield f"{first} -{_OPTIONS.get(word.lower(), word.lower())}", arguments[:index] + arguments[index + 1 :]
 
 
+def _znode_for_file(guess: _Guess) -> Iterator[_Reading]:
+    """Yield the reading of `restore /app`, if not even the first folder of that path is on the disk."""
+    first, *arguments = guess.words
+    if arguments and (top := re.match(r"/[^/]+", arguments[0])) and not os.path.lexists(top[0]):
+        yield f"{first} /PATH", arguments
+
+
 def _any_phrase(guess: _Guess) -> Iterator[_Reading]:
     yield from _two_words(guess)
     first, *arguments = guess.words
@@ -302,13 +320,15 @@ def _filled(hint: str, guess: _Guess, arguments: list[str]) -> str:
         arguments = arguments[0].split("=", 1)
     if guess.is_ambiguous or _would_write_only_a_part(hint, arguments):
         arguments = []
+    servers, _, chroot = guess.server.rstrip("/").partition("/")
+    without_chroot = replace(guess, server=servers)
     values = {
         **{str(number): word for number, word in enumerate(arguments, 1)},
         "f": guess.options.get("f", ""),
         "name": guess.options.get("name", ""),
         "ttl": _seconds(guess.options.get("ttl", "")),
         "path": next((word for word in arguments if word.startswith("/")), ""),
-        "server": _source(guess),
+        "server": _source(without_chroot),
     }
 
     def value_of(found: re.Match[str]) -> str:
@@ -318,18 +338,28 @@ def _filled(hint: str, guess: _Guess, arguments: list[str]) -> str:
         word = values.get(found["name"], "")
         if word and default.startswith("/"):
             word = as_znode_path(word)
+        if chroot and default.startswith("/") and _command_at(hint, found.start()) not in _WITH_CHROOT:
+            word = f"/{chroot}{word or default}".rstrip("/")
         if default == "NAME":  # etcdctl takes NAME:PASSWORD.
             word = word.partition(":")[0]
         return shlex.quote(word) if word and word.isprintable() else default
 
     def with_connection(found: re.Match[str]) -> str:
-        return " ".join([found[0], *map(shlex.quote, _connection(found["command"], guess))])
+        command = found["command"]
+        connection = _connection(command, guess if command in _WITH_CHROOT else without_chroot)
+        return " ".join([found[0], *map(shlex.quote, connection)])
 
     return re.sub(
         f"{_COMMAND}|{_FIELD}",
         lambda found: with_connection(found) if found["command"] else value_of(found),
         hint,
     )
+
+
+def _command_at(hint: str, position: int) -> str:
+    """Return the last command that begins before this position of a hint, or ""."""
+    commands: list[str] = re.findall(_COMMAND, hint[:position])
+    return commands[-1] if commands else ""
 
 
 def _would_write_only_a_part(hint: str, arguments: list[str]) -> bool:

@@ -1,6 +1,7 @@
 """The table of hints: what users of other tools type, and how zkstore does that task. `guesses` looks things up here.
 
 A key lists its phrases with commas. A phrase is a word, alone or before a verb of `VERBS`, a word or an option.
+`/PATH` in a phrase stands for a znode's path in the place of a local one.
 In a hint, each indented line is a whole command, and there are at most three. It must be safe to run word for word, so
 a line that deletes many znodes or changes an ACL is a preview.
 
@@ -546,13 +547,20 @@ To browse a backup or a data directory:
     "backup, save, bgsave, archive": """\
 To write a backup while the server runs:
   zkstore backup {1:FILE}""",
-    "export, dump, convert": """\
+    "export, dump, convert, export /PATH": """\
 To print the whole tree as lines of JSON, which hold the passwords of sessions too:
   zkstore export --format jsonl {server} -
 To print one subtree as JSON:
   zkstore tree {1:/} --data --json
 To write a backup:
   zkstore backup FILE""",
+    "restore /PATH": """\
+To preview taking back the last change of a znode:
+  zkstore undo {1:/PATH}
+To list what was deleted there, with the commands that restore it:
+  zkstore inspect {server} deleted {1:/PATH}
+To preview putting it back from a backup:
+  zkstore restore FILE --subtree {1:/PATH} --to {server} --dry-run""",
     "import, load, restore": """\
 To make a new data directory of a backup:
   zkstore restore FILE NEWDIR

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from shlex import quote
 from typing import Final, cast
 lazy import difflib
 
@@ -70,11 +69,8 @@ async def _version(shell: Shell, line: CommandLine) -> CommandResult:
 
 async def _history(shell: Shell, line: CommandLine) -> CommandResult:
     if line.words:
-        path = quote(escape_line(line.word(0)))
-        raise UsageError(
-            f"history lists the shell's last commands. For a znode's history, run `zkstore history {path}`."
-            f" `zkstore undo {path}` shows its last change"
-        )
+        hint = _hint(shell, ["history", line.word(0)])
+        raise UsageError(f"history lists the shell's last commands. {hint}")
     start = max(0, len(shell.history) - HISTORY_LINES)
     lines = [f"{number} - {entry}" for number, entry in enumerate(shell.history[start:], start)]
     return CommandResult("\n".join(lines), shell.history[start:])
@@ -163,11 +159,20 @@ def _find_command(shell: Shell, words: list[str]) -> Command:
         return COMMANDS[name]
     problem = f"Command not found {escape_line(name)}"
     near = _REPLACEMENTS.get(name) or next((known for known in COMMANDS if known.lower() == name.lower()), None)
-    if not near and (hint := guesses.for_task(["--server", shell.servers, *words])):
-        raise UsageError(f"{problem}. These lines are for your system's shell.\n{hint}")
+    if not near and (hint := _hint(shell, words)):
+        raise UsageError(f"{problem}. {hint}")
     near = near or next(iter(difflib.get_close_matches(name, COMMANDS, n=1, cutoff=_SIMILARITY_CUTOFF)), None)
     advice = f"did you mean {near}?" if near else "`help` lists the commands, and `zkstore --help` the other tools"
     raise UsageError(f"{problem}; {advice}")
+
+
+def _hint(shell: Shell, words: list[str]) -> str:
+    """Return zkstore's commands for the task that `words` name, with this shell's servers and login; or ""."""
+    login = guesses.login_in(shell.settings.typed)
+    if shell.added_logins:
+        login += ["--auth", "..."]
+    hint = guesses.for_task(["--server", shell.servers, *login, *words])
+    return hint and f"These lines are for your system's shell.\n{hint}"
 
 
 async def run(shell: Shell, words: list[str]) -> CommandResult:

@@ -38,7 +38,9 @@ examples:
 def main(arguments: list[str]) -> int:
     """Run the shell. Return 0 for success, 1 if the command failed, or 2 for wrong usage."""
     parser = _parser()
-    options = parser.parse(_with_options_first(parser, arguments))
+    arguments = _with_options_first(parser, arguments)
+    options = parser.parse(arguments)
+    options.typed = arguments[: len(arguments) - len(options.command)]
     if options.command[:1] == ["--"]:  # argparse keeps the end-of-options marker in a REMAINDER argument.
         del options.command[0]
     if options.auth.has_read_input and not options.command:
@@ -82,6 +84,7 @@ def run(options: argparse.Namespace) -> int:
         auth=identities_of(options),
         tls=tls,
         input_use=_input_use(options),
+        typed=options.typed,
     )
 
     status = 1
@@ -116,6 +119,7 @@ def _run(settings: Settings, command: list[str]) -> int:
 def add_arguments(parser: Parser, is_online: Callable[[argparse.Namespace], bool] = lambda _: True) -> None:
     """Add the options that apply to all of the shell's commands."""
     add_server_arguments(parser, is_online)
+    parser.set_defaults(typed=())
     parser.add_argument(
         "-r", "--read-only", dest="read_only", action="store_true", help="accept a read-only server that has no quorum"
     )
