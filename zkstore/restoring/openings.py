@@ -42,12 +42,12 @@ def acls_among(records: Iterable[tuple[bytes, bytes | None]]) -> dict[bytes, tup
 def parents_to_read(plan: Plan, old_parents: Acls) -> list[bytes]:
     """Return the existing parents of new znodes, as far as the public or a role could use them in the source."""
     created = {path for path, current, wanted in plan.changes if current is None and wanted is not None}
-    known = (set(map(parent_of, created)) - created) & old_parents.keys()
+    known = (set(map(parent_of, secret_marks.returning(plan))) - created) & old_parents.keys()
     return sorted(path for path in known if public_perms(old_parents[path]) or roles.named_in(old_parents[path]))
 
 
 def decided(plan: Plan, old_parents: Acls, parent_acls: Acls, choice: Choice | None) -> Plan:
-    """Return the plan with the chosen ACLs. Without a choice, its `openings` name the znodes that need one.
+    """Return the plan with the chosen ACLs. Without a choice, its `needs_acl_choice` says whether one is due.
 
     Raises StorageError if the user may not see an ACL to pass down.
 
@@ -56,8 +56,7 @@ def decided(plan: Plan, old_parents: Acls, parent_acls: Acls, choice: Choice | N
         parent_acls: the ACLs that the `parents_to_read` have now.
     """
     chosen = _chosen(plan, old_parents, parent_acls, choice)
-    old_acls = acls_among((path, wanted) for path, current, wanted in plan.changes if current is None)
-    return secret_marks.on_returning_secrets(chosen, old_acls, old_parents, parent_acls)
+    return secret_marks.with_marks(chosen, secret_marks.returning(plan), old_parents, parent_acls)
 
 
 def _chosen(plan: Plan, old_parents: Acls, parent_acls: Acls, choice: Choice | None) -> Plan:
@@ -65,7 +64,7 @@ def _chosen(plan: Plan, old_parents: Acls, parent_acls: Acls, choice: Choice | N
         return plan
     openings, closing = _openings(plan, old_parents, parent_acls)
     if choice is None:
-        return plan._replace(openings=openings)
+        return plan._replace(openings=openings, narrowed_parents=secret_marks.narrowed_parents(plan))
 
     filled = {parent_of(path) for path, current, wanted in plan.changes if current is None and wanted is not None}
     for path, current, wanted in plan.changes:

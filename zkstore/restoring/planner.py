@@ -89,6 +89,7 @@ class Plan(NamedTuple):
         kept_parents: the znodes that are not deleted, because a live ephemeral is below them.
         cautions: sentences for the preview that do not follow from the steps alone.
         openings: the permissions that the public would gain, by path, until the user chooses; see `openings`.
+        narrowed_parents: the teams' znodes that would grant less, until the user chooses; see `secret_marks`.
     """
 
     changes: list[RecordChange]
@@ -99,6 +100,12 @@ class Plan(NamedTuple):
     kept_parents: frozenset[bytes] = frozenset()
     cautions: Sequence[str] = ()
     openings: Mapping[bytes, int] = frozendict()
+    narrowed_parents: Sequence[bytes] = ()
+
+    @property
+    def needs_acl_choice(self) -> bool:
+        """Whether the user has yet to choose between the old ACLs and the target's."""
+        return bool(self.openings or self.narrowed_parents)
 
     @property
     def written(self) -> list[RecordChange]:
@@ -141,26 +148,25 @@ def plan(changes: Iterable[RecordChange], *, checks_versions: bool = True, spare
 
 
 def with_acls(planned: Plan, by_path: Mapping[bytes, tuple[Acl, ...]]) -> Plan:
-    """Return a plan in which these znodes end with other ACLs.
-
-    It changes or drops steps, but adds none. So an existing znode needs a SET_ACL step, unless it is to keep its ACL.
-    """
-    changes = []
-    for change in planned.changes:
-        path, _, wanted = change
-        if wanted is not None and path in by_path and by_path[path] != own_acl(wanted):
-            change = change._replace(wanted=with_content(wanted, data_of(wanted), by_path[path]))
-        changes.append(change)
-
-    # `acl_of` includes temporary entries, so a znode that has one keeps the step that removes it.
-    as_wanted = {path for path, current, _ in changes if current is not None and acl_of(current) == by_path.get(path)}
+    """Return a plan in which these znodes end with other ACLs."""
     steps = []
     for step in planned.steps:
-        path = step.path.encode()
-        if step.verb is StepVerb.SET_ACL and path in as_wanted:
-            continue
-        gets_acl = path in by_path and step.verb in (StepVerb.CREATE, StepVerb.SET_ACL)
-        steps.append(step._replace(acl=by_path[path]) if gets_acl else step)
+        acl = by_path.get(step.path.encode())
+        if acl is not None and step.verb is StepVerb.CREATE:
+            steps.append(step._replace(acl=acl))
+        elif acl is None or step.verb is not StepVerb.SET_ACL:  # Their SET_ACL steps are made anew below.
+            steps.append(step)
+
+    changes = []
+    for change in planned.changes:
+        path, current, wanted = change
+        acl = by_path.get(path)
+        if acl is not None and wanted is not None:
+            if acl != own_acl(wanted):
+                change = change._replace(wanted=with_content(wanted, data_of(wanted), acl))
+            if current is not None and acl_of(current) != acl:  # `acl_of` includes temporary entries, which must go.
+                steps.append(SubtreeWrite(StepVerb.SET_ACL, path.decode(), acl=acl, version=stat_of(current).aversion))
+        changes.append(change)
     return planned._replace(changes=changes, steps=steps)
 
 

@@ -71,7 +71,20 @@ def of_ephemerals(plan: Plan) -> list[str]:
 
 
 def of_openings(plan: Plan) -> str:
-    """Say what the public would gain, or return "" if that is nothing."""
+    """Say why the user must choose between the old ACLs and the target's, or return "" if there is no reason."""
+    return ". Also, ".join(filter(None, (_of_public_gains(plan), _of_narrowed_parents(plan))))
+
+
+def _of_narrowed_parents(plan: Plan) -> str:
+    if not plan.narrowed_parents:
+        return ""
+    return (
+        f"somebody would lose a permission on {listed(plan.narrowed_parents)}. A secret there could then have its"
+        " parent's ACL, and the next grant would open it. `zkstore access PATH --revoke WHO` takes a grant back safely"
+    )
+
+
+def _of_public_gains(plan: Plan) -> str:
     read = [path for path, perms in plan.openings.items() if perms & READ]
     written = [path for path, perms in plan.openings.items() if not perms & READ]
     gains = ", and ".join(

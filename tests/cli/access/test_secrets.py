@@ -259,3 +259,8 @@ def gives_less_than_its_parent(team, path):
     own, parents = (rights_in(team.root.get_acl(each)[0]) for each in (path, parent_of(path)))
     public = own.get(("world", "anyone"), 0)
     return any(perms & ~(own.get(identity, 0) | public) for identity, perms in parents.items())
+
+
+def test_a_grant_refuses_a_path_that_an_unset_variable_has_cut_short(team):
+    assert "is a variable unset?" in team.access("lead", "/shop/", "--grant", f"{who('new')}:r", "--apply", code=2).err
+    assert team.acl("/shop") == TEAM

@@ -12,11 +12,11 @@ READER = f"{who('reader')}:r"
 
 @pytest.fixture
 def run(team, capsys):
-    def run(*words):
+    def run(*words, code=0):
         login = ["--server", team.server.address, "--auth", f"digest:{credential('super')}"]
-        code = main([*words, *login])
+        result = main([*words, *login])
         printed = capsys.readouterr()
-        assert code == 0, printed
+        assert result == code, printed
         return printed.out + printed.err
 
     return run
@@ -27,8 +27,8 @@ def now(team):
     return f"{team.root.set('/', b'').mzxid:#x}"
 
 
-def reached_by_a_grant(team, path="/shop"):
-    return team.json("lead", path, "--grant", f"{who('new')}:r")["changed"]
+def reached_by_a_grant(team):
+    return team.json("lead", "/shop", "--grant", f"{who('new')}:r")["changed"]
 
 
 def grant_to_the_reader(team):
@@ -38,55 +38,48 @@ def grant_to_the_reader(team):
     return ["--subtree", "/shop", "--since", since, "--until", now(team)]
 
 
-def test_a_secret_that_is_newer_than_an_undone_grant_stays_closed(team, run):
+def test_an_undo_of_a_grant_stops_and_advises_a_revoke(team, run):
     team.create("/shop/db", TEAM)
     grant = grant_to_the_reader(team)
-    for path in ("/shop/keys", "/shop/keys/a"):
-        team.create(path, TEAM)
-
-    assert "still skip them: /shop/keys, /shop/keys/a" in run("undo", *grant)
-    assert team.acl("/shop/keys") == TEAM
-    run("undo", *grant, "--apply")
-    assert team.acl("/shop") == team.acl("/shop/db") == TEAM
+    team.create("/shop/key", TEAM)
+    assert "you must choose first: somebody would lose a permission on /shop." in run("undo", *grant)
+    assert "--revoke WHO` takes a grant back safely" in run("undo", *grant, "--apply", code=1)
     assert reached_by_a_grant(team) == ["/shop", "/shop/db"]
-    assert reached_by_a_grant(team, "/shop/keys") == ["/shop/keys", "/shop/keys/a"]
 
 
-def test_a_second_undo_of_a_grant_marks_nothing_more(team, run):
+def test_an_undo_of_a_grant_writes_exactly_the_old_acls_on_request(team, run):
     team.create("/shop/db", TEAM)
-    grant = grant_to_the_reader(team)
-    for _ in range(2):
-        run("undo", *grant, "--apply")
-        assert team.acl("/shop/db") == TEAM
+    run("undo", *grant_to_the_reader(team), "--old-acls", "--apply")
+    assert team.acl("/shop") == team.acl("/shop/db") == TEAM
 
 
-@pytest.mark.parametrize("flags", [[], ["--merge"]])
-def test_a_znode_that_was_closed_after_an_undone_grant_stays_closed(team, run, flags):
-    team.create("/shop/key", TEAM)
-    grant = grant_to_the_reader(team)
-    team.access("lead", "/shop/key", "--revoke", "digest:reader", "--apply")
-    run("undo", *grant, *flags, "--apply")
-    assert reached_by_a_grant(team) == ["/shop"]
+def test_an_undo_across_a_grant_can_keep_it(team, run):
+    team.create("/shop/db", TEAM, data=b"good")
+    since = now(team)
+    grant_to_the_reader(team)
+    team.root.set("/shop/db", b"typo")
+    run("undo", "/shop", "--since", since, "--keep-acls", "--apply")
+    assert team.root.get("/shop/db")[0] == b"good"
+    assert team.acl("/shop") == team.acl("/shop/db") == f"{TEAM},digest:reader:r"
 
 
-def test_an_undo_of_one_acl_marks_no_child_that_was_left_alone(team, run):
+def test_an_undo_of_the_last_write_of_a_grant_is_refused(team, run):
+    for path in ("/shop/a", "/shop/b"):
+        team.create(path, TEAM)
+    grant_to_the_reader(team)
+    assert "zkstore access /shop --revoke WHO" in run("undo", "/shop", "--old-acls", "--apply", code=1)
+    assert team.acl("/shop") == team.acl("/shop/a") == f"{TEAM},digest:reader:r"
+
+
+@pytest.mark.parametrize(("path", "mistake"), [("/shop/db", f"{TEAM},{READER}"), ("/shop", "role:shop:ra")])
+def test_an_undo_of_an_acl_needs_no_choice_on_a_leaf_or_if_nobody_loses(team, run, path, mistake):
     team.create("/shop/db", TEAM)
-    team.access("lead", "/shop", "--grant", f"{who('old')}:r", "--apply")
-    before = team.acl("/shop")
-    acl, _ = team.root.get_acl("/shop")
-    team.root.set_acl("/shop", [*acl, *parse_acl(READER)])
-    run("undo", "/shop", "--apply")
-    assert team.acl("/shop") == team.acl("/shop/db") == before
+    team.root.set_acl(path, parse_acl(mistake))
+    run("undo", path, "--apply")
+    assert team.acl(path) == TEAM
 
 
-def test_an_undo_that_keeps_the_acls_marks_nothing(team, run):
-    grant = grant_to_the_reader(team)
-    team.create("/shop/key", TEAM)
-    run("undo", *grant, "--keep-acls", "--apply")
-    assert team.acl("/shop/key") == TEAM
-
-
-def test_an_undo_marks_nothing_in_a_tree_without_roles(team, run):
+def test_an_undo_of_an_acl_needs_no_choice_in_a_tree_without_roles(team, run):
     own = f"{who('app')}:cdrwa"
     team.create("/app", own)
     since = now(team)
@@ -117,6 +110,18 @@ def test_a_secret_that_comes_back_after_a_revoke_stays_closed(team, run, way):
     )
     assert team.root.get("/shop/key")[0] == b"secret"
     assert MARKED.fullmatch(team.acl("/shop/key"))
+    assert reached_by_a_grant(team) == ["/shop"]
+
+
+def test_a_secret_that_comes_back_into_a_recreated_znode_stays_closed(team, run):
+    grant_to_the_reader(team)
+    team.create("/shop/key", TEAM, data=b"secret")
+    team.root.delete("/shop/key")
+    deleted = f"{team.root.exists('/shop').pzxid:#x}"
+    team.access("lead", "/shop", "--revoke", "digest:reader", "--apply")
+    team.create("/shop/key", TEAM)
+    run("undo", "/shop/key", "--deleted", f"{deleted}..{deleted}", "--apply")
+    assert team.root.get("/shop/key")[0] == b"secret"
     assert reached_by_a_grant(team) == ["/shop"]
 
 

@@ -191,7 +191,10 @@ def _parse(arguments: list[str]) -> argparse.Namespace:
         if options.target.startswith(_ROLE_PREFIX):
             _parse_for_role(options)
         elif options.target.startswith("/"):
-            options.target = parser.znode_path(options.target)
+            path = parser.znode_path(options.target)
+            if path != options.target and options.grant is not None:  # With APP unset, /shop/$APP is all of /shop.
+                raise ConfigError(f"{options.target!r} ends with a slash; is a variable unset? If not, write {path}")
+            options.target = path
             _parse_for_path(options)
         else:
             raise ConfigError("TARGET is a path, such as /shop, or a role, such as role:shop")

@@ -41,7 +41,8 @@ def mark(action: Action) -> str:
     if len(hashes) > _TERMS_MAX:
         hashes = [_hash(hashes)]
     hashes += (_hash([effect.value]) for effect in preview.affected_ephemerals(action.plan))
-    if action.plan.openings:  # A parent that is closed after the preview calls for a new one, which offers the choice.
+    # A parent that is closed after the preview calls for a new one, which offers the choice.
+    if action.plan.needs_acl_choice:
         hashes.append(_hash(["openings"]))
     return "-".join(hashes)
 
