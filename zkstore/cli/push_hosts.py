@@ -143,6 +143,8 @@ class Deploy:
         count = max((each.host_count for each in fleets if is_within(each.path, push.top)), default=0)
         if self.trial and push.stamp.wait is None:
             count -= self.trial.excluded_count()
+        if push.stamp.group and push.stamp.wait is None:  # The fleet may be that of a path above.
+            count = max(count, 1)
         arrival = Arrival(late=[f"{push.top} could not be read in time"])
         subtree = None
         async with push_sender.failing_in_long_outage(client):

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.cli.push.fleet import REPORT, Fleet, Host, acl, held_in_first_wave
-from tests.cli.push.steps import WAIT, write
+from tests.cli.push.steps import BRIEFLY, WAIT, write
 from tests.interop.processes import ServerProcess
 from tests.waiting import wait_until
 from zkstore.deploy.formats import listing
@@ -50,6 +50,21 @@ def test_a_push_above_a_named_path_needs_its_hosts_only_for_its_files(push, fold
     push("--apply")
     write(folder, {"nginx/site.conf": b"other"})
     assert "0 of 1 hosts for /shop/nginx" in push("--apply", *flags, *NO_PATIENCE, code=1)
+
+
+def test_a_push_of_a_part_with_report_needs_a_host_of_that_part(push, program, folder, report):
+    write(folder, {"mail/main.cf": b"1"})
+    push(*WAIT, 1, *NO_PATIENCE, code=1)
+    report("mail1", "/shop/mail")
+    write(folder, {"nginx/site.conf": b"other"})
+    flags = ("--apply", "--report", "/followers", *BRIEFLY)
+    part = {"source": folder / "nginx", "path": "/shop/nginx"}
+    assert "0 of 1 hosts for /shop/nginx" in push(*flags, **part, code=1)
+    assert program.get("/shop/nginx/site.conf")[0] != b"other"
+    assert "0 of 1 follower" in push(*flags, "--at-once", **part, code=1)
+    assert "0 of 1 follower" in push(*flags, source=folder / "nginx", path="/shop/new", code=1)
+    assert program.get("/shop/new/site.conf")[0] == b"other"
+    assert named(program, "/shop/nginx") == ("followers", None)
 
 
 def test_a_push_below_a_listing_of_a_later_format_is_refused(push, program):

@@ -25,6 +25,8 @@ class PushFleets:
         self.asked = self._asked(group, wait)
         is_repeated = wait is None and self.asked == self.remembered
         self.named = self.asked if tree.has_listings and not is_repeated else None
+        # --report asks for a host of the top, even if the remembered hosts follow other parts. A new top has none yet.
+        self._repeated = Fleet(tree.top, group) if group and is_repeated and tree.top in tree.znodes else None
 
     def _asked(self, group: str | None, wait: int | None) -> Fleet | None:
         old = self.remembered
@@ -69,6 +71,8 @@ class PushFleets:
         found = {fleet for path in changed if (fleet := self.at(path))}
         if self.named and (self.replacement or any(each.group == self.named.group for each in found)):
             found.add(self.named)
+        elif self._repeated and self.remembered in found and all(each.path != self._top for each in found):
+            found.add(self._repeated)
         return found
 
     def covered(self, paths: Iterable[str]) -> set[Fleet]:
