@@ -102,7 +102,15 @@ def test_locks_and_ephemerals_are_no_edits(tree):
 @pytest.mark.parametrize(("children", "is_edited"), [(0, True), (1, False)])
 def test_a_deleted_file_is_an_edit_but_an_unreadable_one_is_none(tree, children, is_edited):
     del tree["/shop/b/y"]
-    tree["/shop/b"] = tree["/shop/b"][0], stat(10, children=children)
+    tree["/shop/b"] = tree["/shop/b"][0], stat(10, children=children, pzxid=30)
+    assert Listings(tree).version_at("/shop").is_edited == is_edited
+
+
+@pytest.mark.parametrize(("pushed", "is_edited"), [("/shop/b", False), ("/shop", False), ("/shop/a", True)])
+def test_a_deletion_is_no_edit_after_a_push_that_includes_its_folder(tree, pushed, is_edited):
+    del tree["/shop/b/y"]
+    tree["/shop/b"] = tree["/shop/b"][0], stat(10, children=0, pzxid=30)
+    tree[pushed] = tree[pushed][0], tree[pushed][1]._replace(mzxid=40)
     assert Listings(tree).version_at("/shop").is_edited == is_edited
 
 

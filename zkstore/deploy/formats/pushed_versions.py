@@ -147,7 +147,8 @@ class Listings:
         if pushed_zxid is None:
             return True
         has_new_file = any(zxid > pushed_zxid and is_within(path, top) for path, zxid in self._unlisted_zxids.items())
-        return has_new_file or any(self._has_edits(folder) for folder in self._listings if is_within(folder, top))
+        folders = (folder for folder in self._listings if is_within(folder, top))
+        return has_new_file or any(self._has_edits(each) or self._has_lost_a_name(each, top) for each in folders)
 
     @cached_property
     def _unlisted_zxids(self) -> dict[str, int]:
@@ -167,17 +168,21 @@ class Listings:
 
     def _has_edits(self, folder: str) -> bool:
         if folder not in self._edits_by_folder:
-            is_written = any(self._is_edited(folder, name) for name in self._listings[folder].marks)
-            self._edits_by_folder[folder] = is_written or self._has_lost_a_name(folder)
+            self._edits_by_folder[folder] = any(self._is_edited(folder, name) for name in self._listings[folder].marks)
         return self._edits_by_folder[folder]
 
-    def _has_lost_a_name(self, folder: str) -> bool:
-        """Return whether a child that the folder's listing names was deleted.
+    def _has_lost_a_name(self, folder: str, top: str) -> bool:
+        """Return whether a listed znode may have been deleted since the last push of its folder, up to `top`.
 
-        A child that was not read may only be unreadable, so the folder's Stat must show that one is gone.
+        A push leaves a missing name listed if it is excluded, or if `--merge` keeps its deletion.
         """
+        stat = self._stat(folder)
+        pushed = (each for each in (folder, *ancestors(folder)) if each in self._listings and is_within(each, top))
+        if any(stat.pzxid <= (self._pushed_zxid(each) or 0) for each in pushed):
+            return False
         missing = sum(child_of(folder, name) not in self._znodes for name in self._listings[folder].marks)
-        return missing > max(0, self._stat(folder).num_children - self._child_counts[folder])
+        # A znode that was not read may be unreadable, so the folder's Stat must show that one is gone.
+        return missing > max(0, stat.num_children - self._child_counts[folder])
 
     def _is_edited(self, folder: str, name: str) -> bool:
         znode = self._znodes.get(child_of(folder, name))
