@@ -174,8 +174,11 @@ class Deploy:
         fleets = push_sender.fleets_of(push, written)
         if self.trial and (needed := push_sender.needed_fleets(push, written)):
             return sorted(needed)
-        fleet = fleets.asked or (fleets.remembered if self.trial else None)
-        return [fleet] if fleet else []
+        if fleets.asked:
+            return [fleets.asked]
+        if self.trial and fleets.remembered:  # No file has changed, so an absent host has missed nothing.
+            return [fleets.remembered._replace(host_count=0)]
+        return []
 
     async def _make_group(self, client: Client, group: str, path: str) -> None:
         try:

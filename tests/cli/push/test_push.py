@@ -398,6 +398,15 @@ def test_a_push_that_changes_nothing_waits_for_the_current_state(push, report):
     assert "web2 (/followers/web2) has not applied it yet" in push(*WAIT, 1, *BRIEFLY, code=1)
 
 
+def test_a_push_without_changes_or_options_waits_only_for_the_present_hosts(push, report):
+    push_first(push, 2)
+    report("web1")
+    assert push("--apply", *BRIEFLY) == "nothing differs\napplied by 1 follower\n"
+    assert "1 of 2 followers" in push("--apply", "--report", "/followers", *BRIEFLY, code=1)
+    report("web1", behind=1)
+    assert "has not applied it yet" in push("--apply", *BRIEFLY, code=1)
+
+
 def test_a_follower_of_another_path_does_not_count(push, report):
     push_first(push, 1)
     report("web1", "/shopping")
