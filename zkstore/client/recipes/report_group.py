@@ -24,7 +24,8 @@ class MissingGroupError(NoAuthError, code=NoAuthError.code, name=NoAuthError.nam
     """A target may not create its group, or should not."""
 
     def __init__(self, group: str) -> None:
-        reason = "it is missing, and its parent's ACL does not fit; the next push with --report creates it"
+        advice = "the next push with --report creates it, or create it yourself with the rights `rc` for its hosts"
+        reason = f"it is missing, and its parent's ACL does not fit; {advice}"
         super().__init__(group, reason=reason)
 
 
