@@ -108,7 +108,9 @@ def is_digest(mark: str) -> bool:
 
 def encode_version_2(marks: Mapping[str, str], header: Header) -> bytes:
     """Return the listing of a folder with these names. No znode's name has a line feed or a tab."""
-    if not marks and header.wait is None:  # A follower of 0.11.0 would take an empty folder with listing 2 for a file.
+    # The trial of a pusher of 0.12.0 sets a listing without names unchanged. A header would then no longer match, and
+    # the next push would be refused as if after an undo.
+    if not marks and header.wait is None:
         return encode(())
     header = header._replace(minor=None if header.wait is None else _MINOR)
     fields = {key: value for key, value in header._asdict().items() if value is not None}
