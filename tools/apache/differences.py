@@ -22,16 +22,15 @@ DIFFERENCES: Final = {
         is_in_3_9=True,
     ),
     "exists needs read": KnownDifference(
-        "The request exists needs READ permission, and watch events go only to clients that may read the znode. This "
-        "also applies to watches that a client restores with setWatches.",
-        "Apache ZooKeeper 3.8.4 and 3.9.2 closed this hole (CVE-2024-23944), and 3.9.6 did so for setWatches.",
+        "The request `exists` needs READ permission, and watch events go only to clients that may read the znode. "
+        "This also applies to watches that a client restores with setWatches after a reconnection.",
+        "Apache ZooKeeper 3.8.4 and 3.9.2 added these checks (CVE-2024-23944), and 3.9.6 did so for setWatches.",
         is_in_3_9=True,
     ),
     "withheld events": KnownDifference(
-        "If a znode changes while a client may not read it, the client's one-shot watch is kept. It fires once the "
-        "client logs in and gains READ permission. Apache's server drops the watch.",
-        "If the watch vanished, the client could tell that a protected znode had changed. Also, a client may log in "
-        "after it sets its watches.",
+        "If a znode changes while a client may not read it, the client's one-shot watch is kept. It fires if the "
+        "client later logs in and gains READ permission. Apache's server drops the watch.",
+        "If the watch vanished, the client could tell that a protected znode had changed.",
     ),
     "closed znodes counted": KnownDifference(
         "getAllChildrenNumber does not count the descendants of a znode that the client may not read. Apache's server "
@@ -55,21 +54,21 @@ DIFFERENCES: Final = {
         "No znode can have such a name, and a client expects the path that it sent.",
     ),
     "unknown opcodes": KnownDifference(
-        "An unknown opcode gets -6 (Unimplemented), and the connection stays open. Apache's server disconnects.",
-        "The server can still read the next request, so a newer client loses only one feature instead of its "
-        "connection.",
+        "A request of an unknown type (opcode) fails with -6 (Unimplemented), and the connection stays open. Apache's "
+        "server disconnects.",
+        "A newer client then loses only one feature instead of its connection.",
     ),
     "watch modes": KnownDifference(
         "A connection can have watches of several modes on one path, such as persistent and recursive. In Apache's "
         "server, the last mode replaces the others.",
-        "Apache ZooKeeper 3.9 keeps all modes too. In earlier releases, a getData with a watch made a persistent watch "
-        "fire only once.",
+        "Apache ZooKeeper 3.9 keeps all modes too.",
         is_in_3_9=True,
     ),
     "closed opcodes": KnownDifference(
-        "If a client sends deleteContainer or createSession as a request, or check outside a multi, it gets the same "
-        "error as for an unknown opcode.",
-        "Apache's server accepts these requests without checking permissions, and such a check can damage its log.",
+        "If a client sends the internal requests deleteContainer or createSession, or sends `check` outside a multi, "
+        "the request fails with -6 (Unimplemented).",
+        "Apache's server accepts these requests without checking permissions, and a `check` outside a multi can "
+        "damage its log.",
     ),
     "multi flags": KnownDifference(
         "If a create in a multi has unknown flags, or a TTL flag without a TTL, the whole multi fails with -5 "
@@ -105,8 +104,8 @@ DIFFERENCES: Final = {
         "Clients do not read those results.",
     ),
     "ephemeral containers": KnownDifference(
-        "If createContainer has the ephemeral flag, the container still outlives the session. Apache's server deletes "
-        "the container if the session ends during the create.",
+        "A container znode outlives its creator's session, even if createContainer has the ephemeral flag. Apache's "
+        "server deletes the container if the session ends during the create.",
         "A container does not belong to a session.",
     ),
     "endless ttl": KnownDifference(
@@ -119,9 +118,8 @@ DIFFERENCES: Final = {
         "The empty path means the root.",
     ),
     "paths without a slash": KnownDifference(
-        "Given a null path or a path without a slash, checkWatches reports that there is no watch, where Apache's "
-        "server answers -5 (MarshallingError). Given a null path, addWatch answers -5, where Apache's server accepts "
-        "the request.",
+        "For a null path or a path without a slash, checkWatches reports that there is no watch; Apache's server "
+        "answers -5 (MarshallingError). For a null path, addWatch answers -5; Apache's server accepts the request.",
         "In Apache ZooKeeper 3.9, checkWatches behaves as in zkstore. A null path cannot be watched.",
     ),
     "null in a multi": KnownDifference(
@@ -129,8 +127,8 @@ DIFFERENCES: Final = {
         "Every other failed write uses up a zxid too, and a gap in zxids does no harm.",
     ),
     "order of ephemerals": KnownDifference(
-        "A session's ephemerals are deleted in a fixed order, and in several txns if there are very many; see the next"
-        " section. Apache's server uses any order, and always one txn.",
+        "When a session ends, its ephemeral znodes are deleted in a fixed order, and in several txns if there are "
+        "very many; see the next section. Apache's server uses any order, and always one txn.",
         "The order is unspecified. One txn for a million znodes would hold up all clients for seconds.",
     ),
     "order of children": KnownDifference(
@@ -140,13 +138,13 @@ DIFFERENCES: Final = {
         "and fail on Apache.",
     ),
     "order of identities": KnownDifference(
-        "An ACL entry with the scheme `auth` expands to the client's identities in the order in which the client "
-        "logged in. Apache's server uses any order.",
+        "An ACL entry with the scheme `auth` is replaced by the client's logins, in the order in which the client "
+        "sent them. Apache's server uses any order.",
         "The order is unspecified, and has no effect.",
     ),
     "odd quotas": KnownDifference(
-        "If a quota's `zookeeper_stats` znode has null or malformed data, zkstore takes the usage to be zero. "
-        "Apache's server exits.",
+        "If `zookeeper_stats`, the znode that records a quota's usage, has null or malformed data, zkstore takes the "
+        "usage to be zero. Apache's server exits.",
         "A client must not be able to stop the server.",
     ),
     "watches at the empty path": KnownDifference(
@@ -163,21 +161,19 @@ DIFFERENCES: Final = {
         is_in_3_9=True,
     ),
     "logins without a user": KnownDifference(
-        "A digest login may lack the user or the password. getACL shows the ACL entry for such a login as `(no "
-        "user):x` to clients without the admin permission. Apache's server shows the name in the entry.",
+        "If a digest login lacks the user or the password, getACL shows its ACL entry as `(no user):x` to clients "
+        "without the admin permission. Apache's server shows the login's name.",
         "For such a login, the name alone is enough to log in, so it is as secret as a password.",
     ),
     "super in ACLs": KnownDifference(
-        "The superuser may set an ACL with the scheme `super`. Apache's server refuses that with -114 (InvalidACL).",
-        "zkstore stores client limits and requests of `zkstore forget` in znodes. Nobody else can set such an ACL, so "
-        "it proves that the superuser wrote the znode.",
+        "Super may set an ACL with the scheme `super`. Apache's server refuses that with -114 (InvalidACL).",
+        "Nobody else can set such an ACL, so it proves that super wrote the znode. zkstore relies on this for the "
+        "znodes that hold its own settings, such as rate limits.",
     ),
     "roles": KnownDifference(
-        "An ACL entry may name a role, which is a named group of logins (see `zkstore manual access`), and whoAmI "
-        "lists a client's roles. Apache's server refuses to set such an ACL. If its data already has one, the role's "
-        "entry admits nobody.",
-        "With a role, a team can add and remove its members without the superuser, and without rewriting the ACLs of "
-        "its znodes.",
+        "An ACL entry may name a role (see `zkstore manual teams`), and whoAmI lists a client's roles. Apache's "
+        "server refuses to set such an entry, and admits nobody by an entry that its data already has.",
+        "With a role, a team can add and remove its members without rewriting ACLs.",
     ),
     "long ACLs": KnownDifference(
         "An ACL of more than 1,024 entries is refused with InvalidACL. Apache's server has no limit.",
@@ -201,9 +197,9 @@ DIFFERENCES: Final = {
 
 CONFIGURATION: Final = (
     KnownDifference(
-        "Quotes around a value, a trailing comment and a trailing semicolon are removed. Apache's server keeps them "
-        "in the value.",
-        "They are almost never meant as part of the value. Passwords are the exception: nothing is removed from them.",
+        "Quotes around a value, a trailing comment and a trailing semicolon are removed, except from passwords. "
+        "Apache's server keeps them in the value.",
+        "They are almost never meant as part of the value.",
     ),
     KnownDifference(
         "A Windows path, or a path with an unexpanded variable, is refused. Apache's server makes a directory of that"
@@ -249,15 +245,15 @@ CONFIGURATION: Final = (
         "If the status were 200, a script would save the error message as if it were a backup.",
     ),
     KnownDifference(
-        "Once an ACL protects /, admin commands that show more than statistics need a login. While / is open to "
-        "everybody, they need no login, but omit the paths below protected znodes. Apache's server requires a login "
-        "only for snapshot and restore.",
+        "If an ACL protects /, admin commands that show more than statistics need a login. Otherwise they need no "
+        "login, but omit the paths below protected znodes. Apache's server requires a login only for snapshot and "
+        "restore.",
         "These commands show sessions, addresses and znode names, which would help an attacker.",
     ),
     KnownDifference(
-        "The admin commands snapshot, restore and shed_connections are limited to the superuser, and to callers who "
-        "have access to every znode. With zkstore.closeRoot, a user named in the ACL of / may run them too. Apache's "
-        "server accepts any password while / is open.",
+        "Only super, and callers who have access to every znode, may run the admin commands snapshot, restore and "
+        "shed_connections. With the setting zkstore.closeRoot, a user with all permissions on / may run them too. "
+        "Apache's server accepts any password unless an ACL protects /.",
         "Nobody should be able to read or overwrite protected znodes with a made-up password.",
     ),
     KnownDifference(
@@ -283,7 +279,7 @@ CONFIGURATION: Final = (
         "In a zoo.cfg, setting names are not case-sensitive, and may have the prefix `zookeeper.`. The values yes, on "
         "and 1 mean true. Apache's server ignores most such lines, so a line that had no effect there may enable a "
         "superuser or a four-letter word in zkstore.",
-        "The intent is clear. For safety, the server refuses to start if a name that Apache ignores would switch off "
+        "The intent is clear. For safety, the server refuses to start if a line that Apache ignores would switch off "
         "ACLs, certificate checks or a required login.",
     ),
     KnownDifference(
@@ -293,13 +289,15 @@ CONFIGURATION: Final = (
         "ZooKeeper's start scripts differ in which variables and files they read.",
     ),
     KnownDifference(
-        "If java.env sets a protection inside a condition, zkstore applies it whether or not the condition is true. "
-        "If that setting could let more clients in, as skipACL does, the server refuses to start instead.",
+        "If the script java.env sets a protection inside an `if` or other condition, zkstore applies it whether or "
+        "not the condition is true. If that setting could let more clients in, as skipACL does, the server refuses to "
+        "start instead.",
         "zkstore reads scripts, but never runs them, so it cannot evaluate conditions.",
     ),
     KnownDifference(
-        "zkstore misses a protection that a script computes, or takes from a program's output. It notices the "
-        "protection only if the setting's name appears in the script, or in a file that the script reads.",
+        "zkstore notices a protection in a script such as java.env only if the setting's name appears in the script, "
+        "or in a file that the script reads. It misses a name that the script computes, or takes from a program's "
+        "output.",
         "zkstore reads scripts, but never runs them. The server warns if it ignores options that come from a "
         "program's output.",
     ),
@@ -309,8 +307,8 @@ CONFIGURATION: Final = (
         "zkstore runs no Java. An ACL entry whose scheme zkstore does not know admits nobody.",
     ),
     KnownDifference(
-        "If a JAAS section has both Kerberos keys and passwords, clients can log in with either. Apache's server "
-        "accepts only Kerberos in that case.",
+        "If a section of the JAAS file (Java's login configuration) has both Kerberos keys and passwords, clients can "
+        "log in with either. Apache's server accepts only Kerberos in that case.",
         "Clients can then move gradually from one kind of login to the other.",
     ),
     KnownDifference(
@@ -323,7 +321,7 @@ CONFIGURATION: Final = (
         "Without a trust store, the server could not verify a certificate.",
     ),
     KnownDifference(
-        "autopurge.snapRetainCount may be 1 or 2; Apache's server raises it to 3.",
+        "autopurge.snapRetainCount, the number of snapshots to keep, may be 1 or 2. Apache's server raises it to 3.",
         "zkstore verifies each snapshot before it relies on it.",
     ),
     KnownDifference(
