@@ -10,9 +10,8 @@ from ipaddress import IPv4Address
 from typing import Final
 from zlib import crc32
 
-from zkstore.model.acl import ADMIN, ALL, SUPER, Acl
+from zkstore.model.acl import ALL, Acl
 from zkstore.model.identity_names import identity_text
-from zkstore.model.public import public_perms
 
 _UNFINISHED: Final = 1 << 23  # The bits below it tell the marks of one kind apart.
 
@@ -48,18 +47,6 @@ def is_of_grant_to(entry: Acl, who: tuple[str, str]) -> bool:
 def only_adds_marks(acl: tuple[Acl, ...], other: tuple[Acl, ...]) -> bool:
     """Return whether `acl` is `other` with one or more marks of secrets added."""
     return set(acl) > set(other) and all(map(is_of_secret, set(acl).difference(other)))
-
-
-def stays_different(acl: tuple[Acl, ...], parent_acl: tuple[Acl, ...]) -> bool:
-    """Return whether a secret needs no mark yet, because it lacks a public permission or an admin of its parent.
-
-    It gets its mark when the parent loses that too. Until then, another team's znode or a host's report is left alone.
-    """
-    return bool(public_perms(parent_acl) & ~public_perms(acl)) or not _admins(acl) >= _admins(parent_acl)
-
-
-def _admins(acl: tuple[Acl, ...]) -> set[tuple[str, str]]:
-    return {(scheme, name) for perms, scheme, name in acl if perms & ADMIN and scheme != SUPER.scheme}
 
 
 def _mark(number: int) -> Acl:

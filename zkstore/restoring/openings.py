@@ -12,10 +12,11 @@ from typing import Final
 from zkstore import errors
 from zkstore.model import roles
 from zkstore.model.acl import READ, WRITE, Acl, is_hidden
+from zkstore.model.identity_names import identity_text
 from zkstore.model.paths import parent_of, text_of
 from zkstore.model.public import narrowed, opens, public_perms
 from zkstore.model.record import data_of
-from zkstore.restoring import planner, secret_marks
+from zkstore.restoring import interim_acls, planner, secret_marks
 from zkstore.restoring.planner import Plan, own_acl
 
 type Acls = Mapping[bytes, tuple[Acl, ...]]
@@ -46,17 +47,25 @@ def parents_to_read(plan: Plan, old_parents: Acls) -> list[bytes]:
     return sorted(path for path in known if public_perms(old_parents[path]) or roles.named_in(old_parents[path]))
 
 
-def decided(plan: Plan, old_parents: Acls, parent_acls: Acls, choice: Choice | None) -> Plan:
-    """Return the plan with the chosen ACLs. Without a choice, its `needs_acl_choice` says whether one is due.
+def decided(
+    plan: Plan,
+    old_parents: Acls,
+    parent_acls: Acls,
+    choice: Choice | None,
+    source: Mapping[bytes, bytes] = frozendict(),
+) -> Plan:
+    """Return the plan with the chosen ACLs. Without a choice, its `openings` name the znodes that need one.
 
     Raises StorageError if the user may not see an ACL to pass down.
 
     Args:
         old_parents: the ACLs that the parents of the new znodes had in the source, by their paths in the target.
         parent_acls: the ACLs that the `parents_to_read` have now.
+        source: the source's records, if the plan already has other ACLs for them.
     """
     chosen = _chosen(plan, old_parents, parent_acls, choice)
-    return secret_marks.with_marks(chosen, secret_marks.returning(plan), old_parents, parent_acls)
+    old_records = {path: source.get(path, wanted) for path, wanted in secret_marks.returning(plan).items()}
+    return secret_marks.with_marks(chosen, old_records, old_parents, parent_acls)
 
 
 def _chosen(plan: Plan, old_parents: Acls, parent_acls: Acls, choice: Choice | None) -> Plan:
@@ -64,7 +73,7 @@ def _chosen(plan: Plan, old_parents: Acls, parent_acls: Acls, choice: Choice | N
         return plan
     openings, closing = _openings(plan, old_parents, parent_acls)
     if choice is None:
-        return plan._replace(openings=openings, narrowed_parents=secret_marks.narrowed_parents(plan))
+        return plan._replace(openings=openings)
 
     filled = {parent_of(path) for path, current, wanted in plan.changes if current is None and wanted is not None}
     for path, current, wanted in plan.changes:
@@ -80,7 +89,23 @@ def _chosen(plan: Plan, old_parents: Acls, parent_acls: Acls, choice: Choice | N
             )
     # The user has asked for those ACLs to stay.
     omissions = [each for each in plan.omissions if each.reason != planner.OTHER_ACL_STAYS]
-    return planner.with_acls(plan, closing)._replace(omissions=omissions)
+    kept = planner.with_acls(plan, closing)._replace(omissions=omissions)
+    if readers := new_readers(plan, kept):
+        caution = f"{', '.join(readers)} could not read an old value that comes back, and can under today's ACL"
+        return kept._replace(cautions=[*kept.cautions, caution])
+    return kept
+
+
+def new_readers(with_old_acls: Plan, chosen: Plan) -> list[str]:
+    """Return those who could not read an old value, and can once `chosen` has brought it back."""
+    old_acls = {path: own_acl(wanted) for path, _, wanted in with_old_acls.changes if wanted}
+    readers = set[str]()
+    for path, current, wanted in chosen.changes:
+        if current and wanted and data_of(wanted) and data_of(current) != data_of(wanted):
+            then = interim_acls.perms_by_identity(old_acls[path])
+            now = interim_acls.perms_by_identity(own_acl(wanted))
+            readers.update(identity_text(who) for who, perms in now.items() if perms & ~then[who] & READ)
+    return sorted(readers)
 
 
 def _openings(

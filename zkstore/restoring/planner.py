@@ -89,7 +89,7 @@ class Plan(NamedTuple):
         kept_parents: the znodes that are not deleted, because a live ephemeral is below them.
         cautions: sentences for the preview that do not follow from the steps alone.
         openings: the permissions that the public would gain, by path, until the user chooses; see `openings`.
-        narrowed_parents: the teams' znodes that would grant less, until the user chooses; see `secret_marks`.
+        mixed_parents: those of the `history.undo.Undo`, until the user chooses.
     """
 
     changes: list[RecordChange]
@@ -100,12 +100,12 @@ class Plan(NamedTuple):
     kept_parents: frozenset[bytes] = frozenset()
     cautions: Sequence[str] = ()
     openings: Mapping[bytes, int] = frozendict()
-    narrowed_parents: Sequence[bytes] = ()
+    mixed_parents: Sequence[bytes] = ()
 
     @property
     def needs_acl_choice(self) -> bool:
         """Whether the user has yet to choose between the old ACLs and the target's."""
-        return bool(self.openings or self.narrowed_parents)
+        return bool(self.openings or self.mixed_parents)
 
     @property
     def written(self) -> list[RecordChange]:

@@ -21,6 +21,8 @@ from zkstore.restoring import interim_acls, scheduling
 from zkstore.restoring.counters import ADVANCE_MAX
 from zkstore.restoring.planner import Plan, is_ephemeral, own_acl
 
+GRANT_ADVICE: Final = "Take a grant back with `zkstore access`: --grant the former letters, or --revoke a newcomer"
+
 _NAMED_MAX: Final = 5
 _PERMISSIONS: Final = {
     acls.READ: "read",
@@ -72,15 +74,16 @@ def of_ephemerals(plan: Plan) -> list[str]:
 
 def of_openings(plan: Plan) -> str:
     """Say why the user must choose between the old ACLs and the target's, or return "" if there is no reason."""
-    return ". Also, ".join(filter(None, (_of_public_gains(plan), _of_narrowed_parents(plan))))
+    return ". Also, ".join(filter(None, (_of_public_gains(plan), of_mixed_parents(plan.mixed_parents))))
 
 
-def _of_narrowed_parents(plan: Plan) -> str:
-    if not plan.narrowed_parents:
+def of_mixed_parents(paths: Sequence[bytes]) -> str:
+    """Say what their old ACLs would put at risk, or return "" if there are no such paths."""
+    if not paths:
         return ""
     return (
-        f"somebody would lose a permission on {listed(plan.narrowed_parents)}. A secret there could then have its"
-        " parent's ACL, and the next grant would open it. `zkstore access PATH --revoke WHO` takes a grant back safely"
+        f"somebody would lose a permission on {listed(paths)}, and later writes below would stay. A secret among them"
+        f" could then have its parent's ACL, and the next grant would open it. {GRANT_ADVICE}"
     )
 
 

@@ -3,7 +3,8 @@
 A *secret* is a znode that gives somebody less than its parent does. A grant skips it, because the two ACLs differ.
 An undo or a restore can take that difference away in two ways:
 
-- A parent gets back an ACL that gives somebody less. The user must choose that; see `narrowed_parents`.
+- An undo gives a parent an older ACL that gives somebody less, and leaves later writes below it in place. The user must
+  choose that; see `history.undo.Undo.mixed_parents`.
 - A deleted secret comes back, and its parent gives somebody less than it did. The secret then gets a mark, as it does
   in a revoke; see `model.acl_marks`.
 
@@ -14,43 +15,43 @@ from collections.abc import Mapping
 
 from zkstore.model import acl_marks, roles
 from zkstore.model.acl import Acl, redact
-from zkstore.model.paths import parent_of
-from zkstore.model.record import czxid_of, data_of, stat_of
+from zkstore.model.paths import ancestors, parent_of
+from zkstore.model.record import czxid_of, data_of
 from zkstore.restoring import interim_acls, planner, preview
 from zkstore.restoring.planner import Plan, own_acl
 
 type Acls = Mapping[bytes, tuple[Acl, ...]]
 
 
-def narrowed_parents(plan: Plan) -> list[bytes]:
-    """Return the znodes of teams that have children, and on which the plan takes a permission from somebody."""
-    found = []
-    for path, current, wanted in plan.changes:
-        if current and wanted and stat_of(current).num_children and planner.is_same_znode(current, wanted):
-            present, old = own_acl(current), own_acl(wanted)
-            if roles.named_in((*present, *old)) and not interim_acls.is_within(present, old):
-                found.append(path)
-    return found
-
-
-def returning(plan: Plan) -> dict[bytes, bytes]:
-    """Return the old records of the deleted znodes that come back, also into a znode that somebody has recreated."""
+def narrowed(plan: Plan) -> set[bytes]:
+    """Return the znodes of teams on which the plan takes a permission from somebody."""
     return {
-        path: wanted
-        for path, current, wanted in plan.changes
-        if wanted and (current is None or _gets_value_of_another_znode(current, wanted))
+        path
+        for path, present, old in preview.changed_acls(plan)
+        if roles.named_in((*present, *old)) and not interim_acls.is_within(present, old)
     }
 
 
-def _gets_value_of_another_znode(current: bytes, wanted: bytes) -> bool:
-    return data_of(current) != data_of(wanted) and not planner.is_same_znode(current, wanted)
+def returning(plan: Plan) -> dict[bytes, bytes]:
+    """Return the old records of the deleted znodes that come back, parents first.
+
+    A znode that somebody has recreated counts if it gets its old value, or if a znode below it comes back.
+    """
+    deleted = [
+        (path, current, wanted)
+        for path, current, wanted in plan.changes
+        if wanted and not (current and planner.is_same_znode(current, wanted))
+    ]
+    filled = {path for path, current, wanted in deleted if not current or data_of(current) != data_of(wanted)}
+    above = {ancestor for parent in set(map(parent_of, filled)) for ancestor in (parent, *ancestors(parent))}
+    return {path: wanted for path, _, wanted in deleted if path in filled or path in above}
 
 
 def with_marks(plan: Plan, old_records: Mapping[bytes, bytes], old_parents: Acls, live_parents: Acls) -> Plan:
     """Mark the secrets that come back.
 
     Args:
-        old_records: the result of `returning`, before the user's choice has changed any ACL.
+        old_records: the `returning` znodes, with the ACLs that they have in the source.
         old_parents: the ACLs that their parents had in the source.
         live_parents: the ACLs that those parents have now.
     """
@@ -84,6 +85,7 @@ def _lacks_what_is_lost(acl: tuple[Acl, ...], old_parent: tuple[Acl, ...], new_p
 
 
 def _stays_different(acl: tuple[Acl, ...], parent_acl: tuple[Acl, ...]) -> bool:
+    """Return whether a znode has a mark, or still gives less than its parent. A revoke marks it before that ends."""
     has_own_mark = any(acl_marks.is_of_secret(entry) and entry not in parent_acl for entry in acl)
     # The server may have hidden the digests in the parent's ACL.
-    return has_own_mark or acl_marks.stays_different(redact(acl), redact(parent_acl))
+    return has_own_mark or not interim_acls.is_within(redact(parent_acl), redact(acl))

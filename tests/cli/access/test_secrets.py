@@ -261,6 +261,7 @@ def gives_less_than_its_parent(team, path):
     return any(perms & ~(own.get(identity, 0) | public) for identity, perms in parents.items())
 
 
-def test_a_grant_refuses_a_path_that_an_unset_variable_has_cut_short(team):
-    assert "is a variable unset?" in team.access("lead", "/shop/", "--grant", f"{who('new')}:r", "--apply", code=2).err
+@pytest.mark.parametrize("change", [("--grant", f"{who('new')}:r"), ("--revoke", "role:shop")])
+def test_a_change_refuses_a_path_that_an_unset_variable_has_cut_short(team, change):
+    assert "is a variable unset?" in team.access("super", "/shop/", *change, "--apply", code=2).err
     assert team.acl("/shop") == TEAM

@@ -42,14 +42,33 @@ def test_an_undo_of_a_grant_stops_and_advises_a_revoke(team, run):
     team.create("/shop/db", TEAM)
     grant = grant_to_the_reader(team)
     team.create("/shop/key", TEAM)
-    assert "you must choose first: somebody would lose a permission on /shop." in run("undo", *grant)
-    assert "--revoke WHO` takes a grant back safely" in run("undo", *grant, "--apply", code=1)
+    assert "you must choose first: somebody would lose a permission on /shop, and later" in run("undo", *grant)
+    assert "--revoke a newcomer" in run("undo", *grant, "--apply", code=1)
     assert reached_by_a_grant(team) == ["/shop", "/shop/db"]
 
 
 def test_an_undo_of_a_grant_writes_exactly_the_old_acls_on_request(team, run):
     team.create("/shop/db", TEAM)
-    run("undo", *grant_to_the_reader(team), "--old-acls", "--apply")
+    grant = grant_to_the_reader(team)
+    team.root.set("/shop/db", b"later")
+    assert "the next grant would open it" in run("undo", *grant, "--old-acls", "--apply")
+    assert team.acl("/shop") == team.acl("/shop/db") == TEAM
+
+
+def test_an_undo_of_a_grant_on_an_empty_folder_stops_if_a_secret_came_later(team, run):
+    grant_to_the_reader(team)
+    txn = f"{int(now(team), 16) - 3:#x}"  # The command has closed its session since.
+    team.create("/shop/key", TEAM)
+    assert "later writes below would stay" in run("undo", "--txn", txn, "--apply", code=1)
+
+
+def test_an_undo_of_all_changes_since_a_time_needs_no_choice(team, run):
+    team.create("/shop/db", TEAM)
+    since = now(team)
+    grant_to_the_reader(team)
+    team.create("/shop/key", TEAM)
+    run("undo", "/shop", "--since", since, "--apply")
+    assert team.root.children("/shop") == ["db"]
     assert team.acl("/shop") == team.acl("/shop/db") == TEAM
 
 
@@ -58,25 +77,25 @@ def test_an_undo_across_a_grant_can_keep_it(team, run):
     since = now(team)
     grant_to_the_reader(team)
     team.root.set("/shop/db", b"typo")
-    run("undo", "/shop", "--since", since, "--keep-acls", "--apply")
+    printed = run("undo", "/shop", "--since", since, "--keep-acls", "--apply")
+    assert "digest:reader could not read an old value" in printed
     assert team.root.get("/shop/db")[0] == b"good"
     assert team.acl("/shop") == team.acl("/shop/db") == f"{TEAM},digest:reader:r"
 
 
 def test_an_undo_of_the_last_write_of_a_grant_is_refused(team, run):
-    for path in ("/shop/a", "/shop/b"):
-        team.create(path, TEAM)
+    team.create("/shop/a", TEAM)
     grant_to_the_reader(team)
-    assert "zkstore access /shop --revoke WHO" in run("undo", "/shop", "--old-acls", "--apply", code=1)
+    assert "Take a grant back with `zkstore access`" in run("undo", "/shop", "--old-acls", "--apply", code=1)
     assert team.acl("/shop") == team.acl("/shop/a") == f"{TEAM},digest:reader:r"
 
 
-@pytest.mark.parametrize(("path", "mistake"), [("/shop/db", f"{TEAM},{READER}"), ("/shop", "role:shop:ra")])
-def test_an_undo_of_an_acl_needs_no_choice_on_a_leaf_or_if_nobody_loses(team, run, path, mistake):
+@pytest.mark.parametrize("mistake", [f"{TEAM},{READER}", "world:anyone:cdrwa", "role:shop:ra"])
+def test_an_undo_of_a_wrong_acl_needs_no_choice_if_that_is_the_last_change(team, run, mistake):
     team.create("/shop/db", TEAM)
-    team.root.set_acl(path, parse_acl(mistake))
-    run("undo", path, "--apply")
-    assert team.acl(path) == TEAM
+    team.root.set_acl("/shop", parse_acl(mistake))
+    run("undo", "/shop", "--apply")
+    assert team.acl("/shop") == team.acl("/shop/db") == TEAM
 
 
 def test_an_undo_of_an_acl_needs_no_choice_in_a_tree_without_roles(team, run):
@@ -123,6 +142,19 @@ def test_a_secret_that_comes_back_into_a_recreated_znode_stays_closed(team, run)
     run("undo", "/shop/key", "--deleted", f"{deleted}..{deleted}", "--apply")
     assert team.root.get("/shop/key")[0] == b"secret"
     assert reached_by_a_grant(team) == ["/shop"]
+
+
+def test_secrets_that_come_back_into_a_recreated_folder_stay_closed(team, run):
+    grant_to_the_reader(team)
+    team.create("/shop/keys", TEAM)
+    team.create("/shop/keys/a", TEAM, data=b"secret")
+    before = now(team)
+    team.root.delete("/shop/keys", recursive=True)
+    team.access("lead", "/shop", "--revoke", "digest:reader", "--apply")
+    team.create("/shop/keys", TEAM)
+    run("restore", str(team.server.directory), "--subtree", "/shop/keys", "--at", before, "--merge")
+    assert reached_by_a_grant(team) == ["/shop"]
+    assert team.acl("/shop/keys/a") == team.acl("/shop/keys")
 
 
 def test_a_secret_comes_back_unmarked_if_its_parent_is_as_it_was(team, run):

@@ -192,7 +192,8 @@ def _parse(arguments: list[str]) -> argparse.Namespace:
             _parse_for_role(options)
         elif options.target.startswith("/"):
             path = parser.znode_path(options.target)
-            if path != options.target and options.grant is not None:  # With APP unset, /shop/$APP is all of /shop.
+            is_change = options.grant is not None or options.revoke is not None
+            if is_change and path != options.target:  # With APP unset, /shop/$APP is all of /shop.
                 raise ConfigError(f"{options.target!r} ends with a slash; is a variable unset? If not, write {path}")
             options.target = path
             _parse_for_path(options)

@@ -11,7 +11,7 @@ from functools import cache
 
 from zkstore.control.access.rules import ANYBODY, perms_of, rights_in, without
 from zkstore.model import acl_marks
-from zkstore.model.acl import Acl, Identity
+from zkstore.model.acl import ADMIN, Acl, Identity
 from zkstore.model.text_paths import parent_of
 
 
@@ -47,6 +47,15 @@ def needed(
 
 
 def _is_protected(who: Identity, lost: int, acl: tuple[Acl, ...], parent_acl: tuple[Acl, ...]) -> bool:
-    others = without(acl, who)
-    lacks_what_is_lost = lost & ~(perms_of(who, acl) | perms_of(ANYBODY, others))
-    return bool(lacks_what_is_lost) and not acl_marks.stays_different(others, without(parent_acl, who))
+    others, parents_others = without(acl, who), without(parent_acl, who)
+    public = perms_of(ANYBODY, others)
+    if not lost & ~(perms_of(who, acl) | public):
+        return False
+    if perms_of(ANYBODY, parents_others) & ~public:  # It is marked when the parent loses these public rights.
+        return False
+    # A znode that lacks an admin of its parent, such as another team's or a host's report, still differs by that.
+    return _admins(others) >= _admins(parents_others)
+
+
+def _admins(acl: tuple[Acl, ...]) -> set[Identity]:
+    return {identity for identity, perms in rights_in(acl).items() if perms & ADMIN}

@@ -127,7 +127,7 @@ async def _apply_grant(stored: StoredAcls, wanted: Grant, is_wanted: Callable[[s
     below = sorted(wanted.planned - {top})
     # One leaf goes before the mark, so that an entry that the servers refuse leaves nothing behind.
     problems = await write(below[-1:])
-    if not problems and len(below) > 1:
+    if not problems and below:
         marked = await stored.change(top, wanted.mark_unfinished, tree=stored.client, is_written=True)
         problems = marked.problems or await write(below[:-1])
     if not problems:
