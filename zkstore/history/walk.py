@@ -13,7 +13,9 @@ from typing import Final
 
 from zkstore.errors import StorageError
 from zkstore.history.access import HistoryAccess
+from zkstore.history.past import History
 from zkstore.history.tree_at import RecordOf
+from zkstore.history.trees import TreeHistory
 from zkstore.model import txns
 from zkstore.model import zxid as zxids
 from zkstore.model.acl import OPEN_ACL, Acl
@@ -21,10 +23,8 @@ from zkstore.model.paths import CONFIG, ROOT, is_at_or_below
 from zkstore.model.record import acl_of
 from zkstore.model.watches import EventType
 from zkstore.offline.inspection.origins import OriginNotes
-from zkstore.offline.inspection.source import Source
 from zkstore.protocol import segment as segments_
 from zkstore.protocol.segment import Segment
-lazy from zkstore.history.trees import TreeHistory
 
 type Event = tuple[int, int, int, bytes]
 """(zxid, time in ms, event type, path)"""
@@ -47,7 +47,7 @@ def touched(txn: txns.Txn, top: bytes) -> list[tuple[txns.Txn, bytes]]:
     return [(part, path) for part in txns.parts_of(txn) for path in txns.paths_of(part) if is_at_or_below(path, top)]
 
 
-def touched_paths(source: Source, top: bytes, after_zxid: int, end_zxid: int) -> set[bytes]:
+def touched_paths(source: History, top: bytes, after_zxid: int, end_zxid: int) -> set[bytes]:
     """Return the paths at or below `top` that changed between two zxids."""
     return {
         path for _, txn in source.txns(after_zxid, end_zxid) for path in txns.paths_of(txn) if is_at_or_below(path, top)

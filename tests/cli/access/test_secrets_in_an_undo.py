@@ -1,5 +1,7 @@
 """An undo or a restore that puts together znodes from different times leaves no secret open to the next grant."""
 
+import re
+
 import pytest
 
 from tests.cli.access.conftest import credential, who
@@ -57,7 +59,7 @@ def test_an_undo_of_a_grant_writes_exactly_the_old_acls_on_request(team, run):
 
 def test_an_undo_of_a_grant_on_an_empty_folder_stops_if_a_secret_came_later(team, run):
     grant_to_the_reader(team)
-    txn = f"{int(now(team), 16) - 3:#x}"  # The command has closed its session since.
+    txn = re.findall(r"--txn (0x\w+)", run("undo", "/shop"))[0]
     team.create("/shop/key", TEAM)
     assert "later writes below would stay" in run("undo", "--txn", txn, "--apply", code=1)
 
