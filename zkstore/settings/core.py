@@ -69,8 +69,8 @@ class CoreSettings:
     throttle_local_weight: int = setting(1, "connection_throttle_local_session_weight", plain.at_least(1),
         "tokens that a local session costs, if the throttle uses weights")
     requests_max: int = setting(0, "request_throttle_max_requests", plain.limit,
-        "like globalOutstandingLimit, and the lower of the two applies; the next three settings work only if this one"
-        " is set; 0: off")
+        "another limit like globalOutstandingLimit; the lower of the two applies. Setting it also enables the next"
+        " three settings; 0: off")
     request_wait_ms_max: int = setting(0, "throttled_op_wait_time", plain.limit,
         "ms that a request may wait in the server's queue before it is refused; 0: no limit")
     drop_stale_requests: bool = setting(True, "request_throttle_drop_stale", plain.boolean,
@@ -81,15 +81,16 @@ class CoreSettings:
     # Containers, TTL znodes and quotas.
     container_check_ms: int = setting(
         limits.CONTAINER_CHECK_MS, "znode.container.checkIntervalMs", plain.whole_number(1),
-        "ms between two searches for empty containers and expired TTL znodes")
+        "ms between two searches for empty container znodes and expired TTL znodes")
     container_reaps: int = setting(
         limits.CONTAINER_REAPS_PER_MINUTE, "znode.container.maxPerMinute", plain.whole_number(1),
-        "maximum containers and TTL znodes to delete in a minute")
+        "maximum container and TTL znodes to delete in a minute")
     container_unused_ms: int = setting(
         limits.CONTAINER_UNUSED_MS, "znode.container.maxNeverUsedIntervalMs", plain.whole_number(0),
-        "ms after which a container that never had a child is deleted; 0: never")
+        "ms after which a container znode that never had a child is deleted; 0: never")
     extended_types: bool = setting(True, "extendedTypesEnabled", plain.boolean, "allow TTL znodes")
-    enforce_quota: bool = setting(False, "enforceQuota", plain.boolean, "refuse writes beyond a hard quota")
+    enforce_quota: bool = setting(False, "enforceQuota", plain.boolean,
+        "refuse writes that exceed a subtree's hard quota")
 
     # ClickHouse.
     keeper_features_off: frozenset[Feature] = setting(frozenset(), "zkstore.keeperFeaturesOff", plain.keeper_features,
@@ -99,13 +100,13 @@ class CoreSettings:
 
     # Access control.
     reconfig_enabled: bool = setting(False, "reconfigEnabled", plain.boolean,
-        "let clients change the ensemble's members with reconfig")
+        "let clients add and remove servers with the command reconfig")
     skip_acl: bool = setting(False, "skipACL", plain.yes_or_no, "do not check ACLs")
     close_root: bool = setting(False, "zkstore.closeRoot", plain.boolean,
-        "make `/`, `/zookeeper` and `/zookeeper/quota` read-only, unless their ACLs were ever set; only super can then"
-        " create or delete their children, such as top-level znodes, or change their data or ACLs")
+        "let only super change `/`, `/zookeeper` and `/zookeeper/quota`, and create or delete their children; this has"
+        " no effect on any of the three whose ACL has ever been set")
     inherit_acl: bool = setting(False, "zkstore.inheritAcl", plain.boolean,
-        "a znode that is created with the open ACL gets its parent's ACL; set it on all servers")
+        "give a new znode its parent's ACL if it would otherwise be open to everybody; set this on all servers")
     # The value is hashlib's name for the algorithm.
     digest_algorithm: str = setting(DIGEST_ALGORITHM, "DigestAuthenticationProvider.digestAlg", plain.digest_algorithm,
         "hash for digest passwords: SHA1 (default), SHA-256, SHA3-256 and others; must be the same on all servers")
