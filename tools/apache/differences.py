@@ -252,7 +252,8 @@ CONFIGURATION: Final = (
     ),
     KnownDifference(
         "Only super, and callers who have access to every znode, may run the admin commands snapshot, restore and "
-        "shed_connections. With the setting zkstore.closeRoot, a user with all permissions on / may run them too. "
+        "shed_connections. With the setting zkstore.closeRoot, a user may run them too if the ACL of / names that "
+        "user and grants it all permissions. "
         "Apache's server accepts any password unless an ACL protects /.",
         "Nobody should be able to read or overwrite protected znodes with a made-up password.",
     ),
