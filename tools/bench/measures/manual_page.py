@@ -61,12 +61,14 @@ def text(results: Mapping[int, Rows], theirs: str, conditions: str) -> str:
         [
             textwrap.fill(f"{conditions}.", summary.LINE_WIDTH),
             summary.text(near, theirs, labels),
-            "With [a log at its budget](#a-full-log), on one server:",
+            "On one server whose [history is at its size limit](#a-full-log), so that it must keep deleting old logs:",
             full_log.table(purging, theirs),
-            "With [slow disks and distance](#slow-disks-and-distance):",
+            "With [simulated delays](#slow-disks-and-distance): a slow `disk`, or servers in nearby `zones` or distant"
+            " `regions`. The physical limit is the lowest latency that these delays allow.",
             report.latency_table([row for row in values if row.limit is not None], theirs),
             report.table(["cycles/s", "zkstore", theirs, "ratio"], rates),
-            "What a connected client sees in a [failover](#failover):",
+            "What a follower's client sees [when the leader changes](#failover). The first column says what was done to"
+            " the old leader:",
             failover.table(values, theirs),
         ]
     )
