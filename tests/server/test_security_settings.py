@@ -70,7 +70,8 @@ def test_a_typical_zoo_cfg_with_tls_and_sasl_is_accepted_without_a_warning(tmp_p
 @pytest.mark.parametrize("store", ["keyStore", "trustStore"])
 def test_a_store_of_a_kind_that_is_not_read_is_refused_by_its_kind(tmp_path: Path, prefix: str, store: str) -> None:
     ensemble = ["zkstore.myId=1", *(f"server.{number}=zk{number}:2888:3888" for number in (1, 2, 3))]
-    with pytest.raises(ConfigError, match=rf"{prefix}.{store}.type: zkstore reads stores in PEM, PKCS12 or JKS;"):
+    reason = "zkstore reads key stores and trust stores only in PEM, PKCS12 or JKS;"
+    with pytest.raises(ConfigError, match=rf"{prefix}.{store}.type: {reason}"):
         load_lines(tmp_path, f"{prefix}.{store}.type=BCFKS", *ensemble)
     load_lines(tmp_path, f"{prefix}.{store}.type=PKCS12", *ensemble)
     with pytest.raises(ConfigError, match=r"location=/tls/fips\.bcfks: give a store in PEM, PKCS12 or JKS"):
@@ -193,9 +194,9 @@ ADMIN_HTTPS = "admin.forceHttps=true ssl.keyStore.location=/tls/server.pem"
         ("admin.needClientAuth=true", "plain HTTP is answered without a certificate"),
         (f"{ADMIN_HTTPS} ssl.clientAuth=need", "give admin.needClientAuth=true"),
         ("admin.forceHttps=true ssl.trustStore.location=/tls/ca.pem", "uses ssl.quorum.* instead"),
-        ("fips-mode=true", "no such mode"),
-        ("audit.enabled=true", "audit.enable=true writes"),
-        ("IPAuthenticationProvider.usexforwardedfor=true", "ignore X-Forwarded-For"),
+        ("fips-mode=true", "no FIPS mode"),
+        ("audit.enabled=true", "for an audit log, set audit.enable=true"),
+        ("IPAuthenticationProvider.usexforwardedfor=true", "never trusts the address in an X-Forwarded-For"),
     ],
 )
 def test_a_setting_that_protects_less_than_it_suggests_is_warned_of(tmp_path: Path, lines: str, said: str) -> None:

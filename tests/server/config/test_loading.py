@@ -411,13 +411,13 @@ def test_unsupported_settings_that_users_would_miss_get_a_warning(tmp_path: Path
     )
 
     assert [line.replace(str(tmp_path), "") for line in warnings] == [
-        "/zoo.cfg:2: forceSync=no: zkstore always syncs before it answers a write",
+        "/zoo.cfg:2: forceSync=no: zkstore always syncs a write to disk before it answers the client",
         "/zoo.cfg:4: authProvider.1=org.example.Provider: zkstore cannot load this class;"
-        " its schemes are ip, digest, x509 and sasl",
-        "/zoo.cfg:5: request_stale_connection_check=false: queued requests"
-        " are always dropped when their connection closes",
+        " it supports only the login schemes ip, digest, x509 and sasl",
+        "/zoo.cfg:5: request_stale_connection_check=false: when a connection closes,"
+        " zkstore always drops that connection's waiting requests",
         "/zoo.cfg:9: requireClientAuthScheme=sasl: it has no effect, so clients can connect without a login;"
-        " set sessionRequireClientSASLAuth=true",
+        " to require a SASL login, set sessionRequireClientSASLAuth=true",
         "/zoo.cfg:7: throttled_op_wait_time: without request_throttle_max_requests no request waits",
         "/zoo.cfg:8: sessionRequireClientSASLAuth=true: without java.security.auth.login.config nobody can log in, and"
         " every request is refused",

@@ -65,7 +65,7 @@ def test_a_store_for_callers_in_javas_options_is_refused_too() -> None:
 
 def test_a_second_certificate_between_servers_is_refused_with_what_replaces_it(tmp_path: Path) -> None:
     advice = refusal(tmp_path, *MEMBER, "ssl.quorum.client.keyStore.location=/tls/client.pem")
-    assert "ssl.quorum.keyStore.location in both directions; first put one there that allows both" in advice
+    assert "ssl.quorum.keyStore.location for both incoming and outgoing connections; first put a certificate" in advice
 
 
 @pytest.mark.parametrize(
@@ -86,4 +86,4 @@ def test_a_newer_setting_that_protects_nothing_here_is_accepted(tmp_path: Path, 
 def test_no_advice_removes_a_protection_before_it_is_replaced() -> None:
     for row in (*UNSUPPORTED, *UNSUPPORTED_ON_MEMBERS):
         if row.handling is REFUSED and row.pattern not in NO_PROTECTIONS and "remove" in row.reason.lower():
-            assert re.search(r"first .* then remove|must therefore name this store", row.reason), row.pattern
+            assert re.search(r"first .* then remove|To keep the same check", row.reason), row.pattern
