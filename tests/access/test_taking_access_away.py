@@ -169,14 +169,14 @@ def owners_link(site: Site) -> Holder:
 ROWS: Final[dict[Callable[[Site], Holder], str]] = {
     sasl_user: "a SASL user",
     sasl_password: "a SASL user",
-    digest: "a digest",
+    digest: "a digest user",
     roles_member: "a role's member",
     supers_password: "super's password",
     certificate: "a certificate",
     intermediate: "a certificate",
     authority: "an authority",
     principal: "a Kerberos principal",
-    owners_link: "the owner's link",
+    owners_link: "the login link",
 }
 
 
