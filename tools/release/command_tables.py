@@ -19,57 +19,69 @@ from zkstore.server.view import ServerView
 
 MEANINGS: Final = {
     "configuration": "ports, directories, timeouts and the server's id",
-    "connection_stat_reset": "resets the counters of all connections",
+    "connection_stat_reset": "resets the counters that the command `connections` shows",
     "connections": "each connection, with its session, counters and latencies",
     "dirs": "the size of the data and of the transaction log on disk",
     "dump": "the sessions, grouped by expiry time, and their ephemeral znodes",
-    "end_session": 'ends a session, whichever server it uses; example body: `{"session": "0x100003a2b4c0007"}`',
+    "end_session": "ends a session, even if its client is connected to another server; example body:"
+    ' `{"session": "0x100003a2b4c0007"}`',
     "environment": "details of zkstore's release, the host and the server's process",
-    "get_trace_mask": "ZooKeeper's trace mask, a logging setting that zkstore ignores",
-    "hand_over": 'makes `server_id` the leader; you can send it to any server; example body: `{"server_id": 2}`',
-    "hash": "recent checksums of the tree, to compare servers",
+    "get_trace_mask": "the trace mask, a number that selects what ZooKeeper logs; zkstore ignores it",
+    "hand_over": "makes the server that you name the leader; any server accepts this command; example body:"
+    ' `{"server_id": 2}`',
+    "hash": "checksums of the tree at recent zxids, with which you can check that two servers have the same data",
     "initial_configuration": "the settings that differ from their defaults",
-    "is_read_only": "whether the server serves only reads",
+    "is_read_only": "whether the server is in read-only mode",
     "last_snapshot": "the zxid and time of the newest snapshot",
     "leader": "the leader's id and address",
-    "lift": 'undoes `limit` or `refuse`; example body: `{"target": "/app"}`',
-    "limit": 'limits requests per second; example body: `{"target": "/app", "rate": 100, "duration_s": 600}`',
-    "limits": "the rate limits and refused addresses, and how often this server has applied each",
+    "lift": "removes a rate limit or a block that was set with the command `limit` or `refuse`; example body:"
+    ' `{"target": "/app"}`',
+    "limit": "limits the requests per second of a session, an address, a login or a subtree; example body:"
+    ' `{"target": "/app", "rate": 100, "duration_s": 600}`',
+    "limits": "the rate limits and blocked addresses, each with the number of requests that this server has delayed, or"
+    " of connections that it has refused",
     "monitor": "all metrics, except those that would reveal znode paths",
-    "observer_connection_stat_reset": "does nothing; ZooKeeper's tools may call it",
+    "observer_connection_stat_reset": "does nothing; it exists because tools for ZooKeeper may call it",
     "observers": "the observers that are in sync with this server",
-    "refuse": 'refuses an address on all servers; example body: `{"target": "10.0.0.7", "duration_s": 600}`',
-    "rebalance": "one step of `zkstore rebalance`: for up to 10 s, the server `server_id` refuses new clients whenever"
-    ' it already has `share` clients or more; it closes no connections; example body: `{"server_id": 2, "share": 40}`',
-    "restore": "replaces the tree with the snapshot in the request body; sessions are kept",
-    "ruok": "replies once the server has loaded its data",
-    "scrub": "starts a scrub, and returns its `number`, which you can compare with the counts in `scrub_status`",
-    "compact": "starts a scrub, and then compacts this server's files to free disk space; `scrub_status` reports the"
-    " result in its field `compaction`",
-    "scrub_status": "how many scrubs have `begun` and `ended`, the damage that they have `found`, and the damage that"
-    " is still `unrepaired`",
-    "server_stats": "whether the server leads or follows, its last zxid, the number of znodes, counters and latencies",
-    "set_trace_mask": "sets the trace mask, which has no effect",
-    "share": "how many sessions each server has, and how many of them `zkstore rebalance` could move",
-    "shed_connections": 'closes a percentage of the connections; example body: `{"percentage": 30}`',
+    "refuse": "makes all servers refuse client connections from an address; example body:"
+    ' `{"target": "10.0.0.7", "duration_s": 600}`',
+    "rebalance": "is used by `zkstore rebalance`, which spreads the clients evenly over the servers. With the body"
+    ' `{"server_id": 2, "share": 40}`, server 2 refuses new clients while it has 40 or more, for up to 10 s. If you add'
+    ' `"close_max": 5`, the server also closes up to 5 of the connections that exceed those 40',
+    "restore": "replaces the tree with the snapshot that you send as the request's body; clients keep their sessions",
+    "ruok": "a health check: status 503 while the server is loading its data, and 200 afterwards",
+    "scrub": "starts a scrub, and returns the scrub's `number`. The scrub is over when the field `ended` of the command"
+    " `scrub_status` reaches that number",
+    "compact": "starts a scrub, and then compacts this server's files to free disk space. To get the result, call"
+    " `scrub_status`, and read the field `compaction`",
+    "scrub_status": "how many scrubs have started and finished (the fields `begun` and `ended`), how many damaged files"
+    " they have found (`found`), and which files are still damaged (`unrepaired`)",
+    "server_stats": "the server's mode (such as leader or follower), its last zxid, its request counters and"
+    " latencies, and the number of znodes",
+    "set_trace_mask": "sets the number that `get_trace_mask` shows; in zkstore, that number has no effect",
+    "share": "how many clients are connected to each server, and how many of them `zkstore rebalance` could move to"
+    " another server",
+    "shed_connections": 'closes a percentage of the client connections; example body: `{"percentage": 30}`',
     "snapshot": "downloads the whole tree, in Apache ZooKeeper's snapshot format",
     "stat_reset": "resets the server's counters and latencies",
-    "stats": "the server's stats, and a line for each connection",
-    "system_properties": "the environment, and the settings that differ from their defaults",
+    "stats": "the server's statistics, and an entry for each connection",
+    "system_properties": "what the command `environment` shows, and the settings that differ from their defaults",
     "health": "the faults of the whole ensemble, each with its cause and remedy; see `zkstore manual alerts`",
     "top": "the busiest clients and paths, and slow requests; see `zkstore manual load`",
     "voting_view": "the voters and their addresses",
     "warnings": "the current warnings, such as large znodes, expiring certificates or an overdue backup",
-    "watch_summary": "how many data watches there are, how many connections have set them, and on how many paths",
+    "watch_summary": "three counts: the watches on znodes' data, the connections that have set these watches, and the"
+    " watched paths",
     "watches": "the watched paths of each session",
     "watches_by_path": "the sessions that watch each path",
-    "zabstate": "the server's phase in Zab, the replication protocol, such as election or broadcast",
+    "zabstate": "the server's current phase in the replication protocol (Zab): `election` while it has no leader,"
+    " and `broadcast` in normal operation",
 }
 """By the primary name of an admin command."""
 
 _WORD_MEANINGS: Final = {
     HEALTH_WORD: "the state of the whole ensemble, for `zkstore status`",
-    "ruok": "replies `imok`, even without a leader",
+    "ruok": "a health check; the server replies `imok`, even if it has no leader",
 }
 """For the words that differ from their admin command, or have none."""
 
@@ -85,7 +97,7 @@ def admin_commands() -> Iterator[Sequence[str]]:
 def public_commands() -> str:
     """Return the sentence that names the commands that need no rights."""
     names = ", ".join(f"`{command.names[0]}`" for command in COMMANDS if command.is_public)
-    return f"Any caller may run {names}."
+    return f"Any caller may run these commands: {names}."
 
 
 def four_letter_words() -> str:
