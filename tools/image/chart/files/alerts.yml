@@ -16,7 +16,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not answer"
           description: "Prometheus cannot reach the server."
-          action: "Start the server. If it runs, check metricsProvider.httpPort and the network."
+          action: "Start the server. If it is already running, check its setting metricsProvider.httpPort, and the network."
 
       - alert: ZkstoreNoLeader
         # An observer of Apache's servers has its leader among those.
@@ -25,8 +25,8 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The ensemble {{ $labels.job }} has no leader"
-          description: "No client can write."
-          action: "Run `zkstore status` on a server. More than half of the voters must run, and reach each other's quorum port."
+          description: "The ensemble has no leader, so no client can write."
+          action: "Run `zkstore status` on a server. To elect a leader, more than half of the voters must be running, and able to connect to each other (usually on port 2888)."
 
       - alert: ZkstoreNotServing
         expr: zkstore_serving == 0
@@ -43,8 +43,8 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Voters of {{ $labels.job }} that are not in sync with the leader: {{ $value }}"
-          description: "A voter is not in sync. Another failure may stop all writes."
-          action: "Find the server with `zkstore status`. Start it, or replace it: `zkstore manual ensemble`."
+          description: "A voting server is down, or is not in sync with the leader. Another failure may stop all writes."
+          action: "Find the server with `zkstore status`. Start it, or replace it. For the steps, see `zkstore manual ensemble`."
 
       # The next three rest on the servers' own judgement, which `zkstore status` shows too.
       - alert: ZkstoreWritesFail
@@ -63,7 +63,7 @@ groups:
         annotations:
           summary: "Writes to {{ $labels.job }} fail"
           description: "Writes take seconds or do not commit, or the tree is at its memory limit."
-          action: "Run `zkstore status` on a server. It prints the cause and the remedy. If the leader keeps changing, run it several times."
+          action: "Run `zkstore status` on a server. It prints the cause and the remedy. If the leader keeps changing, run the command several times, because a single run can miss the fault."
 
       - alert: ZkstoreDiskFails
         expr: zkstore_faults{kind="disk"} > 0
@@ -72,7 +72,7 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} is full, hangs, or refuses writes"
           description: "The disk is full, hung or failing, so the ensemble cannot rely on this server to store writes."
-          action: "Do not stop any other server. Free space on that disk, or replace the server: `zkstore manual recovery`."
+          action: "Do not stop any other server. Free space on that disk, or replace the server. For the steps, see `zkstore manual recovery`."
 
       - alert: ZkstoreDiskLow
         expr: zkstore_warnings{kind="disk"} > 0
@@ -80,8 +80,8 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A disk of {{ $labels.instance }} is low on space"
-          description: "A disk is low on space. All writes fail once most voters' disks are full."
-          action: "Free space on that disk, enlarge it, or run `zkstore scrub --compact`. Never delete files in the data directory. See `zkstore manual sizing`."
+          description: "A disk is low on space. If the disks of a majority of the voters fill up, all writes fail."
+          action: "Free space on that disk, enlarge it, or shrink the server's files with `zkstore scrub --compact`. Never delete files in the data directory. See `zkstore manual sizing`."
 
       - alert: ZkstoreFault
         expr: zkstore_faults{kind!~"disk|fork|no_leader|old_server"} > 0
@@ -89,8 +89,8 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} knows of a fault of the kind {{ $labels.kind }}"
-          description: "A member is missing, lags, is at a memory or connection limit, or cannot reach another member."
-          action: "Run `zkstore status` on that server. It prints the cause and the remedy."
+          description: "A server is down, lags behind the leader, is at a memory or connection limit, or cannot reach another server."
+          action: "Run `zkstore status` on the server that the alert names. It prints the cause and the remedy."
 
       - alert: ZkstoreLearnerLags
         expr: zkstore_learner_lag_txns > 10000 or (zkstore_learner_lag_txns and zkstore_learner_lag_seconds >= 2)
@@ -99,7 +99,7 @@ groups:
         annotations:
           summary: "Server {{ $labels.server }} is {{ $value }} txns behind its leader"
           description: "A follower or observer lags, so its clients read old data."
-          action: "Check its disk, its processor and its link to the leader."
+          action: "Check that server's disk, its CPU load, and its network connection to the leader."
 
       - alert: ZkstoreTreesDiffer
         expr: >-
@@ -110,15 +110,15 @@ groups:
         annotations:
           summary: "Servers of {{ $labels.job }} hold different trees at the same zxid"
           description: "The servers' trees differ at the same zxid, so at least one server has wrong data."
-          action: "Find the server with `zkstore status`. Stop it, keep its data directory for a bug report, and replace the server: `zkstore manual ensemble`."
+          action: "Find the server whose tree differs with `zkstore status`. Stop that server, keep its data directory for a bug report, and replace the server. For the steps, see `zkstore manual ensemble`."
 
       - alert: ZkstoreDiffersFromApache
         expr: increase(digest_mismatches_count[1h]) > 0 and on (job, instance) zkstore_observes_apache == 1
         labels: {severity: critical}
         annotations:
           summary: "The tree of {{ $labels.instance }} differed from that of the leader it observes"
-          description: "The observer's tree differed from Apache ZooKeeper's, so the observer fetched the tree again."
-          action: "Find the first differing transaction in the observer's log. Do not migrate until you know the cause."
+          description: "A zkstore server that observes Apache ZooKeeper found that its tree differed from ZooKeeper's. It has therefore fetched the whole tree again."
+          action: "Read that server's log, which names the first transaction at which the trees differed. Do not migrate to zkstore until you know the cause."
 
       - alert: ZkstoreOldServerRuns
         expr: max by (job) (zkstore_old_servers) > 0
@@ -126,8 +126,8 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "A server answers at an address that {{ $labels.job }} has taken over from"
-          description: "A server answers at one of ZooKeeper's old addresses, so clients may use two different trees."
-          action: "Run `zkstore status`. Stop and disable the servers that you no longer use, ZooKeeper's or zkstore's, and keep their data. See `zkstore manual check-migration`."
+          description: "After a migration from ZooKeeper, a server is running at the address of one of the replaced servers. Its clients may see a different tree than zkstore's clients."
+          action: "Run `zkstore status`. Decide whether the old or the new ensemble is the one in use. Stop and disable the other ensemble's servers, and keep their data. See `zkstore manual check-migration`."
 
       - alert: ZkstoreEndedBroken
         expr: unrecoverable_error_count > 0 and on (job, instance) zkstore_serving
@@ -135,7 +135,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} stopped because an invariant was broken"
           description: "The server found its own state inconsistent, and stopped to protect your data."
-          action: "Run `zkstore verify` on its data directory. To clear the alert, move the crash dumps (broken-*) out of that directory. Keep them for a bug report."
+          action: "Run `zkstore verify` on its data directory. To clear the alert, move the crash dumps, whose names begin with `broken-`, out of that directory. Keep the dumps for a bug report."
 
       - alert: ZkstoreHistoryOverBudget
         # Somewhat more than the budget is usual: what a start needs always stays.
@@ -144,8 +144,8 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Log and snapshots of {{ $labels.instance }} take {{ $value | humanize1024 }}B"
-          description: "The log and snapshots far exceed zkstore.historyBytesMax, because a restart or a lagging server still needs them."
-          action: "Check the free disk space, and raise zkstore.historyBytesMax. If you have just lowered it, run `zkstore scrub --compact`."
+          description: "The transaction log and the snapshots take far more space than zkstore.historyBytesMax allows. The server cannot delete them, because it would need them to restart, or to bring a lagging server up to date."
+          action: "Check the free disk space, and raise zkstore.historyBytesMax. If you have just lowered that setting to save space, run `zkstore scrub --compact`."
 
       - alert: ZkstoreHistoryShort
         # Only where the budget is used up: a young server has a short past, too.
@@ -154,7 +154,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The history of {{ $labels.instance }} covers only {{ $value | humanizeDuration }}"
-          description: "History and undo reach back less than a day."
+          description: "The history covers less than a day, so you cannot read or undo older changes."
           action: "Raise zkstore.historyBytesMax, or find the busiest writers with `zkstore top`."
 
       - alert: ZkstoreStalls
@@ -163,8 +163,8 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} stalls for {{ $value | humanizeDuration }} at a time"
-          description: "The server pauses, so replies are late and sessions with short timeouts may expire."
-          action: "Give the server a core of its own. Check for CPU limits and swapping."
+          description: "The server's process stalls from time to time. Its replies are late, and sessions with short timeouts may expire."
+          action: "Give the server a CPU core of its own. Check for CPU limits and swapping."
 
       - alert: ZkstoreSlowDisk
         expr: rate(fsynctime_sum[5m]) / rate(fsynctime_count[5m]) > 50 and on (job, instance) zkstore_serving
@@ -173,7 +173,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} takes {{ $value | humanize }} ms to get writes onto its disk"
           description: "An fsync takes more than 50 ms on average, and writes wait for it."
-          action: "Move other load off that disk, or put dataLogDir on a faster one."
+          action: "Stop other programs from using that disk, or move the transaction log (dataLogDir) to a faster disk."
 
       - alert: ZkstoreManyElections
         # Each server that has restarted explains two: one to move the leadership away from it, and one for its stop.
@@ -183,7 +183,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has entered {{ $value | humanize }} elections in half an hour"
-          description: "Elections are frequent, and each delays requests."
+          description: "The servers often elect a new leader, and each election delays requests."
           action: "Look for restarts, stalls and network faults in the logs. On a slow network, raise tickTime."
 
       - alert: ZkstoreMemoryTight
@@ -193,7 +193,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of the memory that its tree may fill"
           description: "Memory is running low. Near the limit, the server rejects writes that grow the tree."
-          action: "Delete znodes that you do not need, or raise the container's limit or zkstore.memoryBytesMax."
+          action: "Delete znodes that you do not need, or raise the memory limit: either that of the server's container, or the setting zkstore.memoryBytesMax."
 
       - alert: ZkstoreDescriptorsShort
         expr: >-
@@ -204,7 +204,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its connections or file descriptors"
           description: "Connections or file descriptors are running out. At the limit, new clients cannot connect."
-          action: "Raise the limit on open files (ulimit -n, LimitNOFILE), or maxCnxns. Look for a client that leaks connections."
+          action: "Raise the limit on open files (ulimit -n, or systemd's LimitNOFILE), or the limit on connections (maxCnxns). Look for a client that leaks connections."
 
       # The server's settings hold the thresholds of the next four, so that its log and `zkstore status` agree.
       - alert: ZkstoreLargeValue
@@ -213,8 +213,8 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Values near jute.maxbuffer in {{ $labels.job }}: {{ $value }}"
-          description: "A value is close to jute.maxbuffer, above which writes fail."
-          action: "Find the znode with `zkstore status` on a server, or in its log. Split the value, or raise jute.maxbuffer on all servers and clients."
+          description: "A znode's value is close to the size limit jute.maxbuffer. Writing a larger value fails."
+          action: "To find the znode, run `zkstore status` on a server, or read a server's log. Split the value, or raise jute.maxbuffer on all servers and clients."
 
       - alert: ZkstoreLargeList
         expr: max by (job) (zkstore_warnings{kind="large_list"}) > 0
@@ -222,8 +222,8 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Lists of children near jute.maxbuffer in {{ $labels.job }}: {{ $value }}"
-          description: "A list of children is close to jute.maxbuffer, above which Java clients that read it lose their connection."
-          action: "Find the znode with `zkstore status` on a server, or in its log. Delete children, or spread them over several parents."
+          description: "The names of a znode's children together are close to the size limit jute.maxbuffer. Beyond that size, a Java client that lists the children loses its connection."
+          action: "To find the znode, run `zkstore status` on a server, or read a server's log. Delete children, or spread them over several parents."
 
       - alert: ZkstoreCertificateExpires
         expr: zkstore_warnings{kind="certificate"} > 0
@@ -232,7 +232,7 @@ groups:
         annotations:
           summary: "A certificate of {{ $labels.instance }}, or of one of its clients, expires soon, or has expired"
           description: "A certificate expires soon or has expired. After expiry, new TLS connections fail."
-          action: "Find the certificate in the server's log, and replace its file. A server reloads its certificate without a restart; a client has to reconnect."
+          action: "The server's log says which certificate it is. Replace that certificate's file. A server loads a new certificate without a restart; a client uses its new certificate only after it reconnects."
 
       - alert: ZkstoreDamageFound
         expr: zkstore_warnings{kind="damage"} > 0
@@ -240,8 +240,8 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has found a damaged file"
-          description: "The server found a damaged file, and repairs it from memory. Its disk or memory may be failing."
-          action: "Find the file in the server's log, and check the machine's disk and memory. See `zkstore manual durability`."
+          description: "The server found a damaged file, and rewrites it from the data that it holds in memory. The machine's disk or RAM may be failing."
+          action: "The server's log says which file it is. Check the machine's disk and RAM. See `zkstore manual durability`."
 
       - alert: ZkstoreDamageUnrepaired
         expr: zkstore_damaged_files > 0
@@ -258,7 +258,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "the histories of some servers of {{ $labels.job }} have forked"
-          description: "A server's data was changed outside its ensemble, so the others reject that server."
+          description: "A server has transactions that conflict with those of the other servers, for example because a backup was restored onto that server alone. The other servers therefore reject it."
           action: "Follow the advice of `zkstore status`. See `zkstore manual recovery`."
 
       - alert: ZkstoreBackupOld
@@ -268,4 +268,4 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has no recent backup"
           description: "The newest backup is older than zkstore.backupWarningHours."
-          action: "Find out why the job fails: `journalctl -u zkstore-backup`. See `zkstore manual backup`."
+          action: "Find out why the backup job fails: `journalctl -u zkstore-backup`. See `zkstore manual backup`."
