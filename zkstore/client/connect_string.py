@@ -21,7 +21,7 @@ _USER_INFO: Final = re.compile("[^/]*@")
 
 
 class Address(NamedTuple):
-    """One server's client address.
+    """The host and port at which a server accepts clients.
 
     host, port = Address("zk1", 2181)
     """

@@ -89,7 +89,7 @@ class Operations:
 
     @property
     def history(self) -> History:
-        """Queries of the server's history; see `History`.
+        """An object for reading past versions of znodes; see `History`.
 
         facts = await client.history.facts()
         """
@@ -113,8 +113,9 @@ class Operations:
 
             path = await client.create("/jobs/job-", b"resize", sequential=True, makepath=True)
 
-        The server deletes an `ephemeral` znode when the session ends, and a `container` after its last child has been
-        deleted. It deletes a znode with `ttl_ms` once the znode has had no change and no child for that long.
+        The server deletes an `ephemeral` znode when the session ends. It deletes a `container` znode after the znode's
+        last child has been deleted. It deletes a znode with `ttl_ms` once the znode has had no change and no child for
+        that long.
 
         `makepath=True` creates any missing parents as persistent znodes. If `acl` restricts access, everybody may still
         list the new parents and add children to them. But only users named in `acl` may delete those children.
@@ -172,12 +173,12 @@ class Operations:
         return created, stat
 
     async def ensure_path(self, path: str, *, container: bool = False, acl: Sequence[Acl] | None = None) -> None:
-        """Create `path` and its ancestors, including the chroot, unless they exist.
+        """Create `path` and its ancestors, including the client's chroot, unless they exist.
 
             await client.ensure_path("/services/web")
 
-        With `container`, the new znodes below the chroot are containers, which the server deletes once their last child
-        is gone. On a server without container support, they are created as persistent znodes.
+        With `container=True`, the new znodes, except for the chroot, are containers: the server deletes each once its
+        last child is gone. If the server does not support containers, they are ordinary znodes.
         """
         checked = self._acl_of(acl)
         await self._make_path(path, lambda _: checked, container)
@@ -226,7 +227,7 @@ class Operations:
 
             await client.delete("/jobs", recursive=True)
 
-        On zkstore, a recursive delete is atomic if the paths of all deleted znodes add up to at most 1 MiB. For larger
+        On zkstore, a recursive delete is atomic if the total length of the deleted paths is at most 1 MiB. For larger
         subtrees, and on Apache ZooKeeper, the client deletes the znodes in steps, children first, so an error can leave
         part of the subtree. If other clients create znodes in the subtree meanwhile, those are deleted too. If new
         znodes keep appearing, the call raises NotEmptyError.
@@ -274,7 +275,7 @@ class Operations:
     # --- reads ------------------------------------------------------------------------------------
 
     async def get(self, path: str, *, watch: EventReceiver | None = None) -> tuple[bytes | None, Stat]:
-        """Return a znode's data (None if null) and Stat. `watch` fires once, when the znode is changed or deleted.
+        """Return a znode's data (bytes or None) and Stat. `watch` fires once, when the znode is changed or deleted.
 
         data, stat = await client.get("/settings")
         """
@@ -301,7 +302,9 @@ class Operations:
     async def children_of(
         self, paths: Sequence[str], *, watch: EventReceiver | None = None
     ) -> list[list[str] | RequestError]:
-        """Like `children` for many znodes, with pipelined requests. Errors are returned in the list, not raised.
+        """Like `children` for many znodes, but send all requests without waiting for each reply.
+
+        The result has one entry per path: the names of its children, or a RequestError such as NoNodeError.
 
         todo, done = await client.children_of(["/todo", "/done"])
         """
@@ -401,7 +404,7 @@ class Operations:
         return await self._request(Opcode.GET_ACL, request.encode(), path, _decode_acl)
 
     async def get_config(self, *, watch: EventReceiver | None = None) -> tuple[bytes | None, Stat]:
-        """Return the ensemble's configuration as text, and the Stat of its znode. The chroot does not apply."""
+        """Return the data and Stat of /zookeeper/config, which lists the ensemble's servers. Any chroot is ignored."""
         path = "/zookeeper/config"
         body = PathWatchRequest(path.encode(), watch is not None).encode()
         register_watch = self._watch_on_success(PathWatch.DATA, path.encode(), watch)
@@ -416,7 +419,7 @@ class Operations:
         members: str | None = None,
         from_version: int = -1,
     ) -> tuple[bytes | None, Stat]:
-        """Change the ensemble's members. Returns the new configuration as text, and the Stat of its znode.
+        """Add or remove servers of the ensemble. Returns the new configuration, as `get_config` does.
 
             await client.reconfigure(joining="server.4=zk4:2888:3888;2181", leaving="1")
 
@@ -433,7 +436,7 @@ class Operations:
         return response.data, response.stat
 
     async def ephemerals(self, prefix: str = "/") -> list[str]:
-        """Return the sorted paths of this session's ephemeral znodes that start with the string `prefix`."""
+        """Return the sorted paths of this session's ephemeral znodes, keeping only those that start with `prefix`."""
         request = PathRequest(self._chroot.to_server(prefix, is_beginning=True))
         response = await self._request(Opcode.GET_EPHEMERALS, request.encode(), prefix, ChildrenResponse.decode)
         # The server compares strings, so with the chroot /app it also finds znodes below /apple.
@@ -449,7 +452,7 @@ class Operations:
         return response.number
 
     async def sync(self, path: str = "/") -> None:
-        """Wait until the server has caught up with the leader, so that later reads see all earlier commits.
+        """Wait until your server has caught up with the leader, so that your later reads see all earlier writes.
 
         await client.sync()
         data, stat = await client.get("/settings")
@@ -492,7 +495,7 @@ class Operations:
         )
 
     async def who_am_i(self) -> list[ClientInfo]:
-        """Return the identities with which this connection is authenticated."""
+        """Return the identities, such as user names, with which this client is logged in."""
         response = await self._request(Opcode.WHO_AM_I, b"", None, WhoAmIResponse.decode)
         return list(response.identities)
 

@@ -49,7 +49,9 @@ class Profile(NamedTuple):
 
 
 def read_profile(path: str | os.PathLike[str] | None = None) -> dict[str, Any]:
-    """Return the arguments `servers`, `auth` and `dial` of `connect`, from a profile that `zkstore init` wrote.
+    """Read a profile, the file of connection settings that `zkstore init` writes for a client.
+
+    Returns a dict with the arguments `servers`, `auth` and `dial` for `connect`.
 
         with connect_blocking(**read_profile("client-shop")) as client:
             data, stat = client.get("/shop")

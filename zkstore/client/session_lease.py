@@ -44,7 +44,7 @@ class _PinnedSender:
 class SessionLease:
     """Tracks a session's deadline, the time until which the session cannot expire. See `Client.session_lease`.
 
-    Use a lease to build your own recipes.
+    Use it to build your own recipes, such as a new kind of lock.
 
         lease = await client.session_lease()
         await lease.client.create("/owner", ephemeral=True)
@@ -74,7 +74,7 @@ class SessionLease:
 
     @property
     def is_over(self) -> bool:
-        """Whether the session has ended or is past its deadline.
+        """Whether the session has ended, or the servers have been silent for so long that it may soon expire.
 
         This checks the clock, so the answer is correct even if the process has just been suspended for a while.
         """
@@ -109,8 +109,8 @@ class SessionLease:
         Raises SessionLostError if the session ends first.
 
         A successful read does not prove that the session is alive, because a server that has lost its leader may still
-        answer reads. A successful write is proof, so this call returns at once after a recent write. Unlike `sync`, it
-        does not guarantee that later reads see the newest data.
+        answer reads. A successful write is proof, so this call returns at once after a recent write. Unlike
+        `Client.sync`, this call does not guarantee that later reads see the newest data.
         """
         life = self._life
         while self.is_over or not life.deadline.is_confirmed(life.now()):
@@ -121,10 +121,11 @@ class SessionLease:
 
     @contextmanager
     def relied_on(self) -> Iterator[None]:
-        """Return a context manager within which only requests that the leader has confirmed extend the deadline.
+        """Return a context manager that makes `time_left_s` reliable enough for a lock.
 
-        Use it while you hold something like a lock. Outside the block, any reply extends the deadline. That is unsafe
-        for a lock: a server that has lost its leader may still reply while the other servers expire your session.
+        Normally, any reply from a server extends `time_left_s`. That is unsafe for a lock: a server that has lost its
+        leader may still reply while the other servers expire your session. Within the block, `time_left_s` is extended
+        only by requests that the ensemble's leader has confirmed.
 
         To get the leader's confirmations, the client sends an empty write eight times per session timeout, unless your
         own writes already provide them.

@@ -20,7 +20,7 @@ from zkstore.protocol.responses import WatcherEvent
 
 
 class WatchEvent(NamedTuple):
-    """A watch event. `zxid` is the txn that fired it, or -1 if the server does not report that.
+    """A watch event. `zxid` identifies the write that caused it, or is -1 if the server does not report a zxid.
 
     event = await watch.receive()
     if event.type is EventType.NODE_DELETED:

@@ -14,8 +14,8 @@ class Watch(Mailbox[WatchEvent]):
             event = await watch.receive()
 
     You may pass one Watch to any number of reads. The stream raises SessionLostError when the session is lost, and
-    WatchOverflowError when 10,000 events are unread. After `close()`, it ends without an error. A persistent watch
-    stays on the server until it is removed or the client closes.
+    WatchOverflowError when 10,000 events are unread. After `close()`, it ends without an error. A watch from
+    `add_watch` stays on the server until it is removed or the client closes.
     """
 
     def put(self, event: WatchEvent) -> None:

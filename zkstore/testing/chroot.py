@@ -10,15 +10,16 @@ from zkstore.errors import NoNodeError
 
 
 class Chroot:
-    """A temporary znode `/zkstore-test-ID` on servers that are already running, for use as a test's chroot.
+    """A temporary znode `/zkstore-test-ID` on running servers, for use as a test's path prefix (chroot).
 
     The end of the `with` block deletes the znode and everything below it.
 
         with Chroot("zk1,zk2,zk3") as chroot, Proxy(chroot) as proxy:
             place_order(proxy.address)
 
-    A `Proxy` for a chroot reports paths relative to the chroot, and rejects writes outside it. `auth` works as in
-    `connect`. Entering and leaving the block can raise the same errors as a client, such as ConnectionLossError.
+    If you pass the Chroot to a `Proxy`, the proxy reports paths relative to this znode, and rejects writes outside its
+    subtree. `auth` lists the logins to use, as in `connect`. Entering and leaving the block can raise the same errors
+    as a client, such as ConnectionLossError.
 
     Attributes:
         address: the connection string for clients, which ends with the chroot.
@@ -41,5 +42,5 @@ class Chroot:
             client.delete(self._path, recursive=True)
 
     def child(self) -> Chroot:
-        """Create a nested chroot. It is deleted with its parent, even if the process that used it was killed."""
+        """Create a Chroot below this one. It is deleted with this one, even if the process that used it was killed."""
         return Chroot(self.address, auth=self._auth).__enter__()

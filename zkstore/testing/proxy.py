@@ -70,7 +70,9 @@ class _ScheduledFault:
 
 
 class Proxy:
-    """A proxy in front of a `Server`, an `Ensemble`, a `Chroot`, or any servers that a connection string names.
+    """A proxy that injects faults between your clients and the servers.
+
+    Give it a `Server`, an `Ensemble`, a connection string, or a `Chroot` (a temporary subtree on running servers).
 
         with Server() as server, Proxy(server) as proxy:
             proxy.lose_reply("create", "/orders/*")
@@ -80,8 +82,8 @@ class Proxy:
     is a shell pattern for its path. The fault fires once, at the `nth` matching request after the call. If a scheduled
     fault has not fired, the end of the block raises FaultNotFiredError.
 
-    The proxy cannot read TLS traffic. It makes /zookeeper/config appear empty, so that clients such as Curator cannot
-    learn the servers' real addresses and bypass the proxy.
+    The proxy cannot read TLS traffic. It makes the znode /zookeeper/config appear empty. Otherwise, clients such as
+    Java's Curator could read the servers' real addresses there, and bypass the proxy.
 
     Attributes:
         address: the connection string that leads through the proxy.
@@ -90,9 +92,10 @@ class Proxy:
         timeline: the same requests, mixed in order with notes about connections, watch events and injected faults.
         events: the number of watch events so far.
         is_down: set this to True to have the proxy close every new connection at once.
-        session_timeout_s: a limit on the timeout of new sessions, so that a test need not wait long for an expiry. It
-            applies once you have scheduled the fault OUTAGE, SILENCE, CLIENT_KILLED or CLIENT_PAUSED. By default, a
-            timeout of up to 5 s is not changed, and a longer one is reduced to 2 s.
+        session_timeout_s: a limit on the timeout of new sessions, so that a test need not wait long for an expiry. The
+            limit applies only after you have scheduled one of the faults OUTAGE, SILENCE, CLIENT_KILLED and
+            CLIENT_PAUSED (see `Fault`). By default, a timeout of up to 5 s is not changed, and a longer one is reduced
+            to 2 s.
     """
 
     def __init__(self, target: Server | Ensemble | Chroot | str, *, program: Program | None = None) -> None:
@@ -137,7 +140,7 @@ class Proxy:
         __getattr__ = explain_missing
 
     def start(self) -> None:
-        """Listen, on one port for each server."""
+        """Start listening. The proxy opens one port for each server."""
         self._closed.clear()
         with ExitStack() as stack:
             forks.running[self] = forks.Owned(self._ports)
@@ -164,26 +167,38 @@ class Proxy:
     # --- faults at a request ----------------------------------------------------------------------
 
     def lose_request(self, kind: str = "*", path: str = "*", *, nth: int = 1) -> None:
-        """Break the connection before the matching request reaches the server. The session survives."""
+        """Break the connection before a request reaches the server. The session survives.
+
+        This affects the `nth` request from now that has the type `kind` and matches the shell pattern `path`.
+        """
         self._schedule(Fault.REQUEST_LOST, kind, path, nth)
 
     def lose_reply(self, kind: str = "*", path: str = "*", *, nth: int = 1) -> None:
-        """Break the connection after the matching request is committed, but before the reply. The session survives."""
+        """Break the connection after a request is committed, but before the reply. The session survives.
+
+        This affects the `nth` request from now that has the type `kind` and matches the shell pattern `path`.
+        """
         self._schedule(Fault.REPLY_LOST, kind, path, nth)
 
     def expire_at(self, kind: str = "*", path: str = "*", *, nth: int = 1, after: bool = False) -> None:
-        """Expire the session just before the matching request reaches the server.
+        """Expire a client's session just before one of its requests reaches the server.
 
-        With `after=True`, expire it just after the request is committed. In both cases, the client gets no reply.
+        This affects the `nth` request from now that has the type `kind` and matches the shell pattern `path`.
+
+        With `after=True`, the session expires just after the request is committed. In both cases, the client gets no
+        reply.
         """
         self._schedule(Fault.EXPIRED_AFTER if after else Fault.EXPIRED_BEFORE, kind, path, nth)
 
     def crash_at(self, kind: str = "*", path: str = "*", *, nth: int = 1) -> None:
-        """Crash the client's server after it commits the matching request and before it replies. Then restart it."""
+        """Crash and restart the server after it commits a request, but before it replies.
+
+        This affects the `nth` request from now that has the type `kind` and matches the shell pattern `path`.
+        """
         self._schedule(Fault.SERVER_CRASH, kind, path, nth)
 
     def inject(self, fault: Fault | str, point: str, *, is_required: bool = True) -> None:
-        """Schedule a fault, using the names that a report of `zkstore sweep` gives to the fault and the request.
+        """Schedule `fault` for the request `point`. Write both as they appear in the output of `zkstore sweep`.
 
         For example, `proxy.inject("reply-lost", "set /visits #1")` loses the reply to the first set of /visits.
 
@@ -212,7 +227,10 @@ class Proxy:
         return not self._injector.unhealed
 
     def wait_until_healed(self) -> None:
-        """Wait until `is_healed` is true. Call this before you check that a program has recovered by itself."""
+        """Wait until the injected faults are over (`is_healed`).
+
+        Call this before you check that a program has recovered by itself.
+        """
         while not self.is_healed:
             time.sleep(_POLL_S)
 
@@ -232,7 +250,10 @@ class Proxy:
             return [f"{scheduled.fault} at {scheduled.text}" for scheduled in self._scheduled if scheduled.is_required]
 
     def check(self) -> None:
-        """Raise FaultNotFiredError unless all faults have fired, except those with `is_required=False`."""
+        """Raise FaultNotFiredError if a scheduled fault has not occurred.
+
+        Faults that you scheduled with `is_required=False` are ignored.
+        """
         with self._injector.lock:
             problems = [*self._injector.failures, *(f"{text} never fired" for text in self.pending)]
         if problems:

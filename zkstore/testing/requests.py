@@ -99,18 +99,19 @@ class Request:
 
     Attributes:
         kind: create, delete, set, get, exists, children, multi, sync and so on.
-        paths: the request's path, or all paths of a multi. If the proxy is in front of a `Chroot`, the paths are
-            relative to that chroot. Otherwise they are absolute, and include any chroot of the client.
+        paths: the request's path, or all paths of a multi. If you created the proxy with a `Chroot` (a test's temporary
+            subtree), the paths are relative to that subtree. Otherwise they are absolute, and include any chroot of the
+            client.
         point: the name that `zkstore sweep` gives to the request. For example, `create /jobs/job-* #2` is the second
             create of a path that matches this pattern.
         code: the error code in the server's reply. It is 0 for success, and None if there was no reply.
         fault: the fault that was injected here, if any.
-        client: A for the first client that has connected, B for the second, and so on.
-        created: the znodes that it has created, each with a `path`.
-        deleted: the paths that it has deleted.
+        client: a letter for the sender: "A" for the first client that connected, "B" for the second, and so on.
+        created: the znodes that the request created, each as an object with a `path`.
+        deleted: the paths that the request deleted.
         relies_on_session: whether the request's outcome is valid only while the session lasts. That is the case if the
-            request created an ephemeral znode or set a watch. It is also the case if it listed the children of a znode
-            under which the same session has created an ephemeral znode, as a lock does to find out who holds it.
+            request created an ephemeral znode or set a watch. It is also the case if the request listed a znode's
+            children after the session had created an ephemeral child there. A lock does this to find out who holds it.
     """
 
     session_id: int

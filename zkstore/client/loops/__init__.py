@@ -161,7 +161,7 @@ def end_of_channel() -> type[Exception]:
 
 
 class Mailbox[T]:
-    """An unbounded channel for asyncio and trio. You can create it before the event loop starts."""
+    """A queue of unlimited size, for asyncio and trio. You can create it before the event loop starts."""
 
     def __init__(self) -> None:
         self._items: deque[T] = deque()

@@ -57,7 +57,7 @@ class Barrier(RecipeBase):
         self._parent = parent_of(path)
 
     async def set(self) -> None:
-        """Set the barrier, unless it is set already."""
+        """Set the barrier, so that calls of `wait` block. Does nothing if it is already set."""
 
         async def write(marker: CommitMarker) -> None:
             with suppress(NodeExistsError):
@@ -66,7 +66,7 @@ class Barrier(RecipeBase):
         await self._write_once(self._parent, write)
 
     async def lift(self) -> bool:
-        """Lift the barrier. Returns False if it was not set."""
+        """Lift the barrier, so that all waiting clients continue. Returns False if it was not set."""
 
         async def write(marker: CommitMarker) -> bool:
             try:
@@ -117,7 +117,9 @@ class Barrier(RecipeBase):
 
 
 class DoubleBarrier(AsyncOnly, RecipeBase):
-    """A barrier that `count` members enter together and leave together. `Client.double_barrier` creates it.
+    """A barrier at which `count` clients, its members, wait for each other before and after a block.
+
+    `Client.double_barrier` creates it.
 
         async with client.double_barrier("/steps", 3):
             await compute_my_part()
@@ -125,8 +127,9 @@ class DoubleBarrier(AsyncOnly, RecipeBase):
     The block calls `enter` at its start and `leave` at its end. `timeout_ms` limits each of these two waits. The first
     `count` members to arrive form a round, and members that arrive later form the next round.
 
-    If a member of a round dies, raises or is cancelled, `leave` raises BarrierBrokenError in the other members. If a
-    member drops out before its round is full, a warning is logged, and the other members wait for a replacement.
+    If a member of a round dies, raises an exception or is cancelled, `leave` raises BarrierBrokenError in the other
+    members. If a member drops out before `count` members have arrived, a warning is logged, and the other members wait
+    for a replacement.
 
     Each DoubleBarrier object represents one member, and can be reused for later rounds. `cleanup` works as for `Lock`.
     The double barriers of kazoo and Curator are not compatible with this one, so give them different paths.
@@ -165,7 +168,7 @@ class DoubleBarrier(AsyncOnly, RecipeBase):
         """Wait until `count` members have arrived.
 
         Raises TimeoutError after the barrier's `timeout_ms`. Raises BarrierBrokenError if the session is lost, since
-        the round may have begun without you.
+        the other members may have gone ahead without you.
         """
         if self._is_in_use:
             raise RuntimeError(f"this member is in {self.path} already; call double_barrier() once for each member")
@@ -181,7 +184,7 @@ class DoubleBarrier(AsyncOnly, RecipeBase):
             raise
 
     async def leave(self) -> None:
-        """Wait until all members of the round have called `leave`.
+        """Wait until all members that entered the barrier together with you have called `leave`.
 
         Raises BarrierBrokenError if a member has dropped out or your session is lost, and TimeoutError after the
         barrier's `timeout_ms`.
@@ -197,7 +200,7 @@ class DoubleBarrier(AsyncOnly, RecipeBase):
             await self.abandon()
 
     async def abandon(self) -> None:
-        """Drop out of the round without waiting. The other members of the round get BarrierBrokenError."""
+        """Leave the barrier without waiting. The members that entered it together with you get BarrierBrokenError."""
         member = self._member
         self._member = None
         self._is_in_use = False

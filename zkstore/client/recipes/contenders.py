@@ -33,7 +33,7 @@ class Contender(NamedTuple):
 
     Attributes:
         name: the `name` that the contender passed to the lock. For a kazoo lock, this is its `identifier`.
-        fence: its fencing token (see `Held`), which is assigned when it starts to wait.
+        fence: the value of `held.fence` for this contender. It is assigned when the contender starts to wait.
         path: its znode. If you delete this znode, the contender loses the lock.
     """
 

@@ -45,7 +45,7 @@ class Counter(RecipeBase):
         return await in_any_session(self._client, read)
 
     async def add(self, amount: int = 1) -> int:
-        """Add `amount`, which may be negative, exactly once, and return the new value.
+        """Add `amount` exactly once, and return the new value. `amount` may be negative.
 
             left = await client.counter("/seats").add(-1)
 
@@ -54,8 +54,8 @@ class Counter(RecipeBase):
         raises ConnectionLossError, and the amount was added either once or not at all. The outcome is also unknown if
         you cancel the call.
 
-        The client needs permission to create and delete children of the counter's znode. Without that permission, any
-        broken connection can raise ConnectionLossError.
+        To find out whether the amount was added, the client needs permission to create and delete children of the
+        counter's znode. Without that permission, any broken connection can raise ConnectionLossError.
         """
         if not isinstance(amount, int) or isinstance(amount, bool):
             raise TypeError(f"amount is a whole number, not {amount!r}")

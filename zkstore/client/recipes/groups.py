@@ -42,7 +42,7 @@ _log = logging.getLogger("zkstore.client.services")
 
 
 class MemberChange[T](NamedTuple):
-    """A member joined (CREATED), changed its data (CHANGED) or left (DELETED).
+    """A change in a `Group` or a `LiveService`: a member joined (CREATED), changed (CHANGED) or left (DELETED).
 
     Attributes:
         value: the member's data in a group, or its `Instance` in a service. For DELETED, this is the value that the
@@ -116,12 +116,13 @@ class Members[T](AsyncOnly, LiveMapping[T]):
     def is_behind(self) -> bool:
         """Whether the mapping may be out of date.
 
-        While the client is disconnected or may not read the path, the mapping shows the last known members.
+        While the client is disconnected, or lacks permission to read the members' parent znode, the mapping shows the
+        last known members.
         """
         return self._mirror.is_behind
 
     def changes(self) -> MemberChanges[T]:
-        """Iterate over the current members, and then over each change, once and in order.
+        """Yield a change for each current member, and then each later change, once and in order.
 
         Example:
             async for change in members.changes():
@@ -189,7 +190,7 @@ class MemberChanges[T]:
 
 
 class Group(Members[bytes]):
-    """A live mapping from the names of a group's members to their data. `Client.group` creates it.
+    """An up-to-date mapping from the names of a group's members to their data. `Client.group` creates it.
 
     Every ephemeral child of the path is a member, whichever client created it. The client keeps the mapping up to date
     even after a lost session. The path need not exist.
@@ -218,9 +219,10 @@ class Group(Members[bytes]):
     ) -> Registration:
         """Join the group for the duration of an `async with` block; see `Registration`.
 
-        You can join without entering the block of the group itself.
+        You do not have to open the group with `async with` first.
 
-        Without `name`, your znode gets a name with a sequence number, which changes with each new session.
+        Joining creates an ephemeral znode called `name`. Without `name`, the znode is sequential, so its name changes
+        with each new session.
 
         Example:
             async with client.group("/workers").join(b"idle") as member:
@@ -240,11 +242,11 @@ def _checked_name(name: str) -> str:
 
 
 class LiveService(Members[Instance]):
-    """A live mapping from znode names to the instances of a service. `Client.discover` creates it.
+    """An up-to-date mapping from znode names to the instances of a service. `Client.discover` creates it.
 
-    Each child of the path may be in any of [these formats](keep-copies-current.md#formats-of-services). A child in
-    another format is skipped with a warning. With `alive_only=True`, the mapping omits instances whose status is not
-    ALIVE.
+    Each child of the service's znode describes one instance, in any of
+    [these formats](keep-copies-current.md#formats-of-services). A child in another format is skipped with a warning.
+    With `alive_only=True`, the mapping omits instances whose status is not ALIVE.
 
     Example:
         async with client.discover("/services/api") as api:
@@ -301,10 +303,10 @@ class _ServiceEntry(_Membership):
 
 
 class Announcement(AsyncOnly):
-    """One instance of a service, announced while you are in the block. `Client.announce` creates it.
+    """Lets other clients discover an instance of a service while you are in the block. `Client.announce` creates it.
 
-    The instance is stored as an ephemeral znode, which the client maintains as it does for a `Registration`. The
-    znode's data has one of [these formats](keep-copies-current.md#formats-of-services).
+    The instance is stored as an ephemeral znode, which the client creates again if it disappears (see `Registration`).
+    The znode's data has one of [these formats](keep-copies-current.md#formats-of-services).
 
     Example:
         async with client.announce("/services/api", "10.0.0.7", 8080, endpoints={"admin": 9990}) as announcement:
@@ -371,8 +373,8 @@ class Announcement(AsyncOnly):
 
         Any `status` other than ALIVE marks the instance as unavailable.
 
-        The formats `serverset` and `nerve` use a sequential znode. An update replaces that znode with a new one in one
-        transaction, because clients that use the Finagle library read each znode only once.
+        If the announcement's `format` is `serverset` or `nerve`, an update atomically replaces its znode with a new
+        one. The reason is that clients of the RPC library Finagle read each znode only once.
 
         Example:
             await announcement.update(metadata={"version": "2"})

@@ -26,7 +26,7 @@ _log = logging.getLogger(__name__)
 
 
 class Held:
-    """A lock, a semaphore lease or a leadership, while you hold it.
+    """The handle that you get when you acquire a lock or a semaphore, or win an election.
 
         async with client.lock("/locks/report") as held:
             await storage.write(row, fence=held.fence)
@@ -35,8 +35,8 @@ class Held:
     Attributes:
         path: the path of the lock.
         znode: the path of this holder's znode.
-        fence: a fencing token, which is a number larger than that of every earlier contender. Send it with each write
-            to an external storage system. If that system rejects any token below the largest that it has seen, a former
+        fence: a fencing token: a number that increases with each request for the lock. Send it with each write to an
+            external storage system. If that system rejects any token below the largest that it has seen, a former
             holder cannot overwrite your data. A read lock or a semaphore has several holders at once, so their tokens
             may arrive in any order.
     """
@@ -73,8 +73,8 @@ class Held:
 
         This checks the clock, so the answer is correct even if the process has just been suspended for a while.
 
-        The value is also true if the lock's block has ended while a job that it gave to a thread is still running. That
-        tells the job to return.
+        If the lock's block ends while work that it started in a thread is still running, `is_lost` also becomes true,
+        to tell that thread to stop.
         """
         return self._was_lost or self._is_outlived
 
@@ -86,7 +86,7 @@ class Held:
 
     @property
     def time_left_s(self) -> float:
-        """How many seconds you would still hold the lock if no server answered again. 0 after a loss or a release."""
+        """How many seconds you would still hold the lock if no server answered again; 0 if it is lost or released."""
         return 0.0 if self.is_lost or self._is_released else self._lease.time_left_s
 
     def check(self) -> None:
@@ -116,12 +116,12 @@ class Held:
         return self.is_lost or self._is_released
 
     async def waiting(self) -> list[Contender]:
-        """List the contenders that wait for this lock.
+        """List the clients that are waiting for this lock.
 
             if await held.waiting():
                 return  # release the lock
 
-        The list is in the order in which the contenders will get the lock.
+        They are listed in the order in which they will get the lock.
         """
         self.check()
         try:
@@ -131,7 +131,7 @@ class Held:
             raise
 
     def transaction(self) -> GuardedTransaction:
-        """Return a transaction that the server accepts only while this holder's znode exists.
+        """Return a transaction that the server accepts only while you hold the lock.
 
         If you do not commit the transaction, it is committed when the lock's block ends without an error.
 
@@ -211,7 +211,7 @@ class Held:
 
 
 class GuardedTransaction(Transaction):
-    """A transaction that the server rejects once the lock is lost.
+    """A lock holder's transaction, which the server rejects if the holder has lost the lock.
 
         (stat,) = await held.transaction().set("/report", data).commit()
 
@@ -244,7 +244,7 @@ class GuardedTransaction(Transaction):
         been deleted since.
 
         Raises ConnectionLossError if the lock is lost before the client learns the outcome. The transaction may or may
-        not have been committed. If it was, you still held the lock at that time.
+        not have been committed. If it was committed, that happened while you still held the lock.
         """
         return await super().commit()
 

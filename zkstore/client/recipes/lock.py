@@ -51,7 +51,9 @@ class _OpenTurn(NamedTuple):
 
 
 class Lock(AsyncOnly, RecipeBase):
-    """A fair lock with one holder at a time. `Client.lock` and `Client.write_lock` create it.
+    """A lock for one holder at a time, granted in the order of the requests.
+
+    `Client.lock` and `Client.write_lock` create it.
 
         async with client.lock("/locks/report", name="worker 1", timeout_ms=5000) as held:
             await storage.write(row, fence=held.fence)
@@ -59,8 +61,8 @@ class Lock(AsyncOnly, RecipeBase):
     Entering the block waits for your turn, and keeps waiting after a lost connection or session. It raises
     LockTimeoutError after `timeout_ms`. With 0, the client tries once and does not wait.
 
-    If the lock is lost, the body is cancelled and the block raises LockLostError. Under asyncio, the body's clean-up
-    code can still await. If the body has not ended 2 s later, it is cancelled again.
+    If the lock is lost, the body is cancelled and the block raises LockLostError. Under asyncio, clean-up code such as
+    a `finally` clause can still await, but is cancelled too if it is still running 2 s later.
 
     Any number of tasks may share one Lock object, and each waits for its own turn. The lock is not reentrant. Instead
     of a block, you can call `acquire` and `release`, or use the lock as a decorator of an async function.
@@ -69,11 +71,11 @@ class Lock(AsyncOnly, RecipeBase):
     and to `path` if `path` has to be created.
 
     The lock is compatible with kazoo's Lock, WriteLock and ReadLock on the same path. With `naming="curator"`, it is
-    compatible with Curator's InterProcessMutex instead. Do not use kazoo and Curator on one path, because they ignore
-    each other's znodes.
+    instead compatible with InterProcessMutex from the Java library Curator. Do not use kazoo and Curator on one path,
+    because they ignore each other's znodes.
 
-    With `cleanup`, a missing `path` and its missing parents are created as containers. The server deletes those, with
-    any data in them, some time after their last child is gone.
+    With `cleanup=True`, a missing `path` and its missing parents are created as container znodes. The server deletes
+    such a znode, including its data, some time after its last child is gone.
     """
 
     _kind: Kind = "exclusive"
@@ -107,7 +109,7 @@ class Lock(AsyncOnly, RecipeBase):
 
             names = [each.name for each in await client.lock("/locks/report").contenders()]
 
-        This does not make you a contender.
+        The call does not request the lock.
         """
         return await in_any_session(self._client, partial(read_contenders, path=self.path))
 
@@ -137,7 +139,7 @@ class Lock(AsyncOnly, RecipeBase):
 
         Raises LockTimeoutError after `timeout_ms`, which defaults to the lock's own `timeout_ms`. With
         `blocking=False`, the call tries once, and returns None if the lock is taken. Losing the lock does not cancel
-        your code, so call `held.check()` or `held.wait_lost()`.
+        your code, so call `held.check()` or `held.wait_lost()` to notice the loss.
         """
         limit_ms = self._limit_ms(blocking, timeout_ms)
         try:
@@ -153,8 +155,8 @@ class Lock(AsyncOnly, RecipeBase):
         """Release the lock that `acquire` took, from any task. Raises LockLostError if it was lost meanwhile.
 
         `release` cannot know whether your work succeeded, so it does not commit the writes that you added to
-        `held.transaction()`. If any are uncommitted, it releases the lock and raises RuntimeError, unless another
-        exception is already propagating.
+        `held.transaction()`. If such writes are still uncommitted, it releases the lock and raises RuntimeError, unless
+        another exception is already propagating.
         """
         await self._pop_turn(self._acquired).__aexit__(None, None, None)
 
@@ -172,7 +174,9 @@ class Lock(AsyncOnly, RecipeBase):
         return locked
 
     def held_by(self, owner: Hashable) -> AbstractAsyncContextManager[Held]:
-        """Like `async with lock`, but the lock belongs to `owner`, such as a request id, instead of the current task.
+        """Like `async with lock`, but the lock belongs to `owner` instead of the current task.
+
+        `owner` can be any hashable value, such as a request id.
 
             async with lock.held_by(request_id) as held:
                 await handle(request, held)
@@ -337,7 +341,7 @@ class Lock(AsyncOnly, RecipeBase):
 class ReadLock(Lock):
     """A lock that many readers can hold at once. `Client.read_lock` creates it.
 
-    A reader waits while a writer holds the lock, or has been waiting for it longer than the reader.
+    A reader waits for every writer that holds the lock, or that requested it earlier.
 
         async with client.read_lock("/locks/catalog"):
             rows = await storage.read()
@@ -350,7 +354,7 @@ class ReadLock(Lock):
 
 
 class Semaphore(Lock):
-    """A fair lock with up to `leases` holders at a time. `Client.semaphore` creates it.
+    """A lock for up to `leases` holders at a time, granted in the order of the requests. `Client.semaphore` creates it.
 
         async with client.semaphore("/limits/downloads", 3):
             await download(url)
@@ -406,7 +410,7 @@ class Election(Lock):
 
         When `function` returns or raises, `run` ends with the same result or exception.
 
-        If you lose the leadership, the call is cancelled and you rejoin the election.
+        If you lose the leadership, `function` is cancelled and you rejoin the election.
 
             await client.election("/leaders/nightly").run(run_nightly_jobs)
         """

@@ -66,14 +66,14 @@ _log = logging.getLogger("zkstore.client.mirror")
 class Mirror(AsyncOnly, LiveMapping[Znode]):
     """A live, in-memory copy of the znodes at and below one path, keyed by their full paths.
 
-    The mapping is a consistent view of the subtree at the mirror's `zxid`, and changes only while your code is at an
-    `await`. It returns to an older state only if the servers' data is wiped or restored. The client keeps the mirror up
-    to date even after lost connections and sessions. The path need not exist. The mirror omits znodes that you may not
-    read, and everything below them.
+    The mirror shows the subtree as it was at one zxid, which is in the attribute `zxid`. It changes only while your
+    code is at an `await`. It returns to an older state only if the servers' data is wiped or restored. The client keeps
+    the mirror up to date even after lost connections and sessions. The path need not exist. The mirror omits znodes
+    that you may not read, and everything below them.
 
     Entering the block waits until the subtree is loaded, and raises NoAuthError if you may not read the path itself. If
-    the client has `wait=False` and no server is reachable, entering does not wait. The mirror is then empty, and
-    `is_behind` is true, until a server answers.
+    you passed `wait=False` to `connect` and no server is reachable, entering does not wait. The mirror is then empty,
+    and `is_behind` is true, until a server answers.
 
     A mirror does not see changes of the usage counts in `/zookeeper/quota`, because the servers update those without a
     transaction.
@@ -131,7 +131,7 @@ class Mirror(AsyncOnly, LiveMapping[Znode]):
         return len(self._entered())
 
     def snapshot(self) -> dict[str, Znode]:
-        """Return the current znodes as a dict, parents first. `keys`, `values` and `items` also use a snapshot.
+        """Copy the current znodes into a dict, parents first. `keys`, `values` and `items` also use such a copy.
 
         Example:
             for path, znode in mirror.snapshot().items():
@@ -143,7 +143,7 @@ class Mirror(AsyncOnly, LiveMapping[Znode]):
 
     @property
     def zxid(self) -> int:
-        """The zxid up to which the mapping includes all changes, or -1 until the subtree is first loaded.
+        """The zxid up to which the mirror includes all changes, or -1 until the subtree is first loaded.
 
         Example:
             has_my_write = mirror.zxid >= stat.mzxid
@@ -152,7 +152,10 @@ class Mirror(AsyncOnly, LiveMapping[Znode]):
 
     @property
     def is_behind(self) -> bool:
-        """Whether the mirror may be out of date: it is disconnected, catching up, paused by unread changes, or closed.
+        """Whether the mirror may be out of date.
+
+        This is true while the mirror is disconnected, catching up or closed, and while it waits for you to read from a
+        `changes()` iterator that has fallen behind.
 
         If the server stops responding, this stays false until the connection times out. If you must be sure, call
         `sync`.
@@ -167,7 +170,7 @@ class Mirror(AsyncOnly, LiveMapping[Znode]):
     def is_exact(self) -> bool:
         """Whether the mirror has seen every change since you entered its block.
 
-        This becomes false once the mirror has had to reread znodes to find out what changed.
+        This becomes false once the mirror has had to reread znodes to find out what changed, as with Apache ZooKeeper.
 
         Example:
             if not mirror.is_exact:
@@ -177,7 +180,7 @@ class Mirror(AsyncOnly, LiveMapping[Znode]):
 
     @property
     def is_of_one_moment(self) -> bool:
-        """Whether the mapping shows all znodes as they were at the same moment, the mirror's `zxid`.
+        """Whether the mirror shows all znodes as they were at one and the same zxid, the one in the attribute `zxid`.
 
         With zkstore's servers, this is always true. With other servers, it is false while the subtree changes faster
         than the mirror can read it. Some znodes may then be newer than `zxid`, but none is older.
@@ -191,16 +194,16 @@ class Mirror(AsyncOnly, LiveMapping[Znode]):
     # --- waiting ----------------------------------------------------------------------------------
 
     def changes(self) -> Changes:
-        """Iterate over the current znodes, parents first, and then over each change, once and in order.
+        """Yield a change for each current znode, parents first. Then yield each later change, once and in order.
 
         Each call returns an independent iterator, which ends when the mirror is closed. The iterator reports a znode
         when it is created, set or deleted. If a znode only gets a new child, or a new ACL that still lets you read it,
-        no change is reported for that znode. Its Stat in the mapping is updated nevertheless. The mapping may already
-        include changes that the iterator has not yielded yet.
+        no change is reported for that znode. The mirror still updates that znode's Stat. The mirror may already include
+        changes that the iterator has not yielded yet.
 
-        The mirror stops updating while any iterator has 4 MiB of unread changes. During a call of `sync`, the mirror
-        has to keep updating, so more changes can pile up. An iterator with 64 MiB of unread changes raises
-        MirrorOverflowError.
+        The mirror stops updating while any iterator has 4 MiB of unread changes. The exception is a call of `sync`,
+        during which the mirror keeps updating, so more changes can pile up. An iterator with 64 MiB of unread changes
+        raises MirrorOverflowError.
 
         Example:
             async for change in mirror.changes():
@@ -214,13 +217,14 @@ class Mirror(AsyncOnly, LiveMapping[Znode]):
     def snapshots(self) -> MirrorSnapshots:
         """Yield a consistent view of the subtree now, and a new view whenever the subtree has changed.
 
-        If you read slowly, the iterator skips to the newest view, so it never pauses the mirror. A change of a znode's
+        If you read slowly, the iterator skips to the newest view, and the mirror keeps updating. A change of a znode's
         Stat alone also produces a new view. The iterator waits until the subtree is first loaded, and ends when the
         mirror is closed.
 
-        With servers other than zkstore's, the iterator yields a view only when the mirror can keep up with the writes.
-        Those servers send no events for znodes that you may not read. To detect such znodes, the mirror requests the
-        Stat of every znode after each change, once you have called this method.
+        With servers other than zkstore's, you get no view while the subtree changes faster than the mirror can read it.
+        Calling this method also adds load on such servers: from then on, the mirror requests the Stat of every znode
+        after each change. It needs these Stats to detect znodes that you may not read, since they cause no watch
+        events.
 
         Example:
             async for snapshot in mirror.snapshots():
@@ -264,9 +268,10 @@ class Mirror(AsyncOnly, LiveMapping[Znode]):
         return sorted(refused)
 
     async def sync(self) -> None:
-        """Wait until the mapping has everything that was committed before this call, across reconnects if necessary.
+        """Wait until the mirror includes every write that was committed before this call, even if it has to reconnect.
 
-        With servers other than zkstore's, this requests the Stat of every znode, to find changes that fired no event.
+        With servers other than zkstore's, this requests the Stat of every znode, to find changes that caused no watch
+        event.
 
         Example:
             await client.set("/config/limit", b"5")
@@ -436,8 +441,8 @@ class Mirror(AsyncOnly, LiveMapping[Znode]):
 class Changes:
     """An iterator over a mirror's changes; see `Mirror.changes`.
 
-    When you stop reading, close the iterator or drop all references to it. Otherwise its unread changes eventually
-    pause the mirror.
+    When you stop reading, close the iterator or drop all references to it. Otherwise unread changes pile up, and the
+    mirror eventually stops updating.
 
     Example:
         changes = mirror.changes()

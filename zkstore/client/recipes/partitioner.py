@@ -64,7 +64,9 @@ def rebalanced(owners: Sequence[int | None], members: Sequence[int]) -> list[int
 
 
 class Partitioner(RecipeBase):
-    """Spreads partitions evenly over all members that call `run`. `Client.partitioner` creates it.
+    """Divides the parts of a job (partitions) evenly among its members, the clients that call `run`.
+
+    `Client.partitioner` creates it.
 
         async def consume(partition, held):
             async for row in rows_of(partition):
@@ -113,16 +115,17 @@ class Partitioner(RecipeBase):
         return Election(self._client, path, name=self.name, acl=self._acl)
 
     async def run(self, function: Work) -> NoReturn:
-        """Join as a member, and run `function(partition, held)` for each partition that is assigned to you.
+        """Run `function(partition, held)` for each partition (part of the job) that is assigned to you.
 
-        You remain a member until `run` is cancelled.
+        The partitions are divided among all members, which are the clients that call `run`. `held` is your lock on the
+        partition. You remain a member until `run` is cancelled.
 
             await client.partitioner("/shards", ["eu", "us", "asia"]).run(consume)
 
         Each call of `function` runs in its own task:
 
         - If its partition is reassigned, the call is cancelled. The next member gets the partition only after the call
-          has ended, and the jobs that it gave to threads have returned.
+          has ended, along with any work that it started in threads.
         - If the session is lost, the call is cancelled, and you join again. The next member may start before your call
           has ended, so use `held.fence` to keep late writes from doing harm.
         - If the call returns, you keep its partition.

@@ -67,14 +67,14 @@ class _IdAndData(NamedTuple):
 
 
 class DeadItem(_IdAndData):
-    """A queue item that was taken `tries_max` times without being finished, and is no longer delivered.
+    """An item that its queue no longer delivers, because consumers have failed to process it `tries_max` times.
 
         for dead in await queue.dead():
             print(dead.id, dead.data, dead.error)
 
     Attributes:
         error: why its last try failed, such as `ValueError: not a number`. The text is empty if the consumer recorded
-            no reason. Unpacking a DeadItem gives only `id` and `data`, without `error`.
+            no reason. As a tuple, a DeadItem has only `id` and `data`.
     """
 
     error: str = ""
@@ -107,13 +107,13 @@ class DeadItem(_IdAndData):
 
 
 class QueueItem(Held):
-    """A queue item while you work on it. You hold it like a lock.
+    """An item that you have taken from a queue. You hold a lock on it while you process it.
 
         async with queue.take() as item:
             item.transaction().create(f"/results/{item.id}", resize(item.data))
 
-    If you add writes to `item.transaction()` and do not commit them, they are committed when the block ends. The same
-    transaction removes the item from the queue.
+    If you add writes to `item.transaction()` and do not commit them, they are committed when the block ends. The item
+    is removed from the queue atomically with those writes.
 
     Attributes:
         id: its name in the queue, which is the same in each try.
@@ -133,16 +133,16 @@ class QueueItem(Held):
         self._requeue_ms: float | None = None  # None stands for the queue's `retry_delay_ms`.
 
     def requeue(self, *, delay_ms: float | None = None) -> None:
-        """Have the item returned to the queue when the block ends, with or without an exception.
+        """Make the item return to the queue when the block of `take` ends, even if it ends without an exception.
 
-        This try does not count towards `tries_max`.
+        The current attempt does not count towards the queue's limit `tries_max`.
 
             async with queue.take() as item:
                 if not database.is_up:
                     item.requeue(delay_ms=5000)
 
-        The item is delayed for `delay_ms`, which defaults to the queue's `retry_delay_ms`. Uncommitted writes of
-        `transaction()` are dropped.
+        The item is delayed for `delay_ms`, which defaults to the queue's `retry_delay_ms`. Uncommitted writes in
+        `item.transaction()` are discarded.
         """
         if delay_ms is not None:
             _check_delay("delay_ms", delay_ms)
@@ -178,7 +178,7 @@ class Queue(QueueBase):
     If the block of `take` raises an exception, its item is delivered again after `retry_delay_ms`. Other items are
     delivered meanwhile. The delay doubles with each try, up to `retry_delay_ms_max`.
 
-    An item that was taken `tries_max` times without being finished is no longer delivered, and appears in `dead()`.
+    An item that consumers have failed to process `tries_max` times is no longer delivered, and appears in `dead()`.
     With `tries_max=None`, there is no limit. The delays and the limit are not stored in the queue, so each consumer
     uses the values that it was given.
 
@@ -252,7 +252,7 @@ class Queue(QueueBase):
     def take(self, *, timeout_ms: float | None = None) -> AbstractAsyncContextManager[QueueItem]:
         """Take the oldest available item, and wait if there is none.
 
-        If the block ends without an exception, the item is finished, which removes it from the queue.
+        If the `async with` block ends without an exception, the item is removed from the queue.
 
             async with client.queue("/jobs").take() as item:
                 await work(item.data)
@@ -260,7 +260,8 @@ class Queue(QueueBase):
         If the body raises, the item is delivered again after a delay. If your process dies, the item returns to its
         place in the queue. It also returns to its place if the body is cancelled.
 
-        If you lose the item, as with an expired session, the body is cancelled and the block raises LockLostError.
+        Your claim to the item can be lost, for example if your session expires.
+        In that case, the body is cancelled and the block raises LockLostError.
 
         Entering the block raises TimeoutError if no item becomes available within `timeout_ms`. With 0, the call does
         not wait for an item.
@@ -320,7 +321,7 @@ class Queue(QueueBase):
         raise self._timeout(f"got no item from {self.path}", limit_s)
 
     async def size(self) -> int:
-        """Return how many items are waiting, delayed or being worked on."""
+        """Return the number of items, including those that are being processed or wait for a retry."""
 
         async def read(ops: Operations) -> int:
             await retry(ops.sync)
@@ -363,12 +364,12 @@ class Queue(QueueBase):
         return await in_any_session(self._client, read)
 
     async def put_back(self, dead: DeadItem) -> None:
-        """Move a dead item to the end of the queue, with a new id and a fresh count of tries.
+        """Move a failed item from `dead()` to the end of the queue. It gets a new id, and its count of tries restarts.
 
             for dead in await queue.dead():
                 await queue.put_back(dead)
 
-        Raises NoNodeError if it is no longer among the dead items.
+        Raises NoNodeError if `dead()` no longer lists the item.
         """
 
         async def move(marker: CommitMarker) -> None:
@@ -383,7 +384,7 @@ class Queue(QueueBase):
         await clean_up(self._client, partial(in_any_session, self._client, partial(dead._delete, errors)))
 
     async def discard(self, dead: DeadItem) -> None:
-        """Delete a dead item, if it is still there."""
+        """Delete one of the failed items that `dead()` has returned, if it still exists."""
         for folder in (self._queue_paths.dead, self._queue_paths.errors):
             await in_any_session(self._client, partial(_checked(dead)._delete, folder))
 

@@ -89,20 +89,20 @@ class Registration(AsyncOnly):
     With `sequential`, each new znode gets a new sequence number. If somebody changes the znode's data, the client
     writes your data again.
 
-    Missing parents are created. With `cleanup`, they are created as containers. The server deletes a container,
-    including any data in it, after its last child is gone.
+    Missing parents are created. With `cleanup=True`, they are created as container znodes. The server deletes a
+    container, including any data in it, after its last child is gone.
 
     Entering the block waits until your znode exists. That takes time if another session has a znode at the same path,
     for example the old session of your own process after a crash. After `timeout_ms`, entering raises NodeExistsError,
-    or ConnectionLossError if no server has answered. With 0, the client tries once and does not wait. If the client has
-    `wait=False` and you give no `timeout_ms`, entering does not wait for an unreachable server.
+    or ConnectionLossError if no server has answered. With 0, the client tries once and does not wait. If you passed
+    `wait=False` to `connect` and give no `timeout_ms`, entering does not wait for an unreachable server.
 
-    Once the block has begun, the registration never interrupts it. If another session takes the path or a write is
-    rejected, the registration logs the problem and keeps trying.
+    The registration never interrupts the code in your block. If another session takes the path or a write is rejected,
+    the registration logs the problem and keeps trying.
 
-    ZooKeeper's protocol cannot make a write depend on a znode's owner. So if somebody deletes your znode and another
-    process immediately takes the name, your registration may overwrite or delete that process's znode. If that process
-    uses a registration too, it repairs the znode.
+    Suppose that somebody deletes your znode, and another process immediately creates one at the same path. Your
+    registration may then overwrite or delete that process's znode, because a write cannot check who owns a znode. If
+    that process uses a registration too, it restores its znode.
 
     Example:
         async with client.register("/workers/w1", b"idle") as registration:
@@ -171,7 +171,7 @@ class Registration(AsyncOnly):
         return self._is_wanted and self._lease is not None and not self._lease.is_over
 
     async def update(self, data: bytes) -> None:
-        """Change the znode's data, and wait until this data, or that of a later `update`, is stored.
+        """Change the znode's data. Waits until the server has stored `data`, or newer data from a later `update`.
 
         If the session is lost, the call keeps waiting in a new session.
 

@@ -43,14 +43,15 @@ class Instance:
             print(instance.address, instance.metadata.get("zone"))
 
     Attributes:
-        endpoints: additional addresses by name. Curator's `sslPort` is the endpoint `ssl`.
-        metadata: a mapping with the instance's own data. Depending on the format, it comes from a serverset's
-            `metadata`, Curator's `payload` or Nerve's `labels`. A Curator payload that is not a JSON object is
-            available as `metadata["payload"]`. Spring's metadata is available as `metadata["metadata"]`, and each of
-            its entries also directly, as in `metadata["zone"]`. For Spring, `metadata["id"]` is always the instance's
-            id, and `metadata["name"]` the service's name.
-        status: `ALIVE` if the instance accepts requests. A Curator instance with `enabled: false` has the status
-            `STOPPED`. A Spring status such as `OUT_OF_SERVICE` is passed on unchanged.
+        endpoints: additional addresses by name. If the Java library Curator announced the instance, its `sslPort`
+            appears here as `ssl`.
+        metadata: a mapping with the instance's own data. It comes from the znode's JSON key `metadata` in the format
+            `serverset`, `payload` in the format `curator`, or `labels` in the format `nerve`. A `payload` that is not a
+            JSON object is available as `metadata["payload"]`. If Spring announced the instance, you can read a metadata
+            entry such as `zone` as `metadata["zone"]` or as `metadata["metadata"]["zone"]`. With Spring,
+            `metadata["id"]` is always the instance's id, and `metadata["name"]` the service's name.
+        status: `ALIVE` if the instance accepts requests. If Curator announced the instance with `enabled: false`, the
+            status is `STOPPED`. If Spring announced it, you get Spring's own status, such as `OUT_OF_SERVICE`.
         name: the name of its znode.
         format: the format of the znode: `serverset`, `curator`, `nerve`, `druid`, `kafka` or `dubbo`. Spring's
             instances have the format `curator`.
@@ -67,12 +68,12 @@ class Instance:
 
     @property
     def address(self) -> Endpoint:
-        """Its host and port."""
+        """The instance's host and port."""
         return Endpoint(self.host, self.port)
 
     @property
     def is_alive(self) -> bool:
-        """Whether its status says that it accepts requests."""
+        """Whether the instance accepts requests, according to its `status`."""
         return self.status == "ALIVE"
 
 

@@ -7,8 +7,8 @@ class SessionState(Enum):
     """The state of a session.
 
     SUSPENDED means that the connection is lost, and the client is trying to reconnect. AUTH_FAILED and CLOSED are
-    final. EXPIRED is final too, unless the client renews its session (see `connect`). Such a client becomes CONNECTED
-    again, with a new session.
+    final. EXPIRED is final too, unless the client opens a new session and becomes CONNECTED again (see `renew_session`
+    in `connect`).
 
         async for state in client.states():
             print("up" if state.is_connected else state.value)
@@ -24,5 +24,5 @@ class SessionState(Enum):
 
     @property
     def is_connected(self) -> bool:
-        """Whether a server is connected and answers requests."""
+        """Whether the client is connected to a server that answers requests."""
         return self in (SessionState.CONNECTED, SessionState.CONNECTED_READ_ONLY)

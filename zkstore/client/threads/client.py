@@ -92,11 +92,11 @@ class BlockingClient(BlockingWrapper[Client]):
     def close(self) -> None:
         """Close the session and stop the client's thread. Later calls raise SessionLostError.
 
-        If a partitioner is running your functions, `close` first tells them to stop, and waits up to 10 s for them to
-        return. A lock or a queue item that is still in use is released only when its `with` block has ended. `close`
-        waits at most a second for that release.
+        If a partitioner is running your function in threads, `close` first tells those calls to stop, and waits up to
+        10 s for them to return. A lock or a queue item that is still in use is released only when its `with` block has
+        ended. `close` waits at most a second for that release.
 
-        The client also closes when the program exits, and then waits for neither. In a forked child, `close` closes
+        The client also closes when the program exits, but without these two waits. In a forked child, `close` closes
         only the child's session.
         """
         self._loop_thread.close()
@@ -244,14 +244,14 @@ class BlockingClient(BlockingWrapper[Client]):
     def add_watch(
         self, path: str, mode: AddWatchMode = AddWatchMode.PERSISTENT, *, watch: BlockingWatch | None = None
     ) -> BlockingWatch:
-        """Watch `path`, or its whole subtree in recursive mode, for every change; see `Client.add_watch`."""
+        """Watch `path` for every change. The recursive `mode` watches the whole subtree; see `Client.add_watch`."""
         watch = BlockingWatch() if watch is None else watch
         self._add_watch(path, mode, watch=watch)  # type: ignore[arg-type]  # It only needs an EventReceiver.
         return watch
 
     @property
     def history(self) -> BlockingHistory:
-        """Queries of the server's history; see `History`."""
+        """An object for reading past versions of znodes; see `History`."""
         return self._wrap(BlockingHistory, lambda: self._inner.history)
 
 

@@ -68,8 +68,8 @@ class BlockingWatch(BlockingFeed[WatchEvent]):
 
     If you create the watch with a `callback`, a background thread calls that function for each event. All callbacks of
     a client's watches run one at a time, in the order of the events. A callback may use the client, and its errors are
-    logged. A watch ends when its session is lost. Follow `client.states()` to learn when there is a new session, and
-    then set the watch again.
+    logged. A watch ends when its session is lost. Iterate over `client.states()` to learn when there is a new session,
+    and then set the watch again.
     """
 
     def __init__(self, callback: Callable[[WatchEvent], object] | None = None) -> None:
@@ -220,8 +220,8 @@ class BlockingIterator[T](BlockingFeed[T]):
 
             client.states().on_each(print)
 
-        A client runs its callbacks one at a time, so a slow callback delays the others. Callbacks for `states()` are
-        not delayed by other kinds, because they run in a separate thread.
+        A client runs its callbacks one at a time, so a slow callback delays the others. Callbacks for `states()` are an
+        exception: they have their own thread, so other callbacks do not delay them.
 
         The callback may use the client. If it raises an exception, the exception is logged. Each iterator can have only
         one callback.

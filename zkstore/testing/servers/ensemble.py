@@ -24,12 +24,12 @@ from zkstore.testing.session_ids import SessionOrClient, session_id_of
 
 
 class Ensemble:
-    """`count` servers, numbered from 1, that run for the duration of the `with` block. See `Server` for `settings`.
+    """`count` servers, numbered from 1, that run during the `with` block. It accepts the same settings as `Server`.
 
-    `tick_ms` defaults to only 200, so that elections and session expiry do not slow down a test. Clients can still get
-    session timeouts of up to 40 s. An election closes all client connections, as in ZooKeeper, unless you pass
-    `keep_connections=True`. With `restore`, each server starts with a copy of that snapshot or backup, as a `Server`
-    does.
+    `tick_ms`, the unit of the servers' timeouts, defaults to only 200, so that elections and session expiry do not slow
+    down a test. Clients can still get session timeouts of up to 40 s. When the servers elect a leader, they close all
+    client connections, as in ZooKeeper, unless you pass `keep_connections=True`. With `restore`, each server starts
+    with a copy of that snapshot or backup, as a `Server` does.
 
     Attributes:
         servers: the servers by id.
@@ -120,11 +120,11 @@ class Ensemble:
         return ",".join(server.address for server in self.servers.values())
 
     def leader(self, timeout_s: float = START_S_MAX) -> Server:
-        """Wait until there is a leader that reaches a quorum, and return it."""
+        """Wait until there is a leader that is in contact with a quorum, and return that leader."""
         return wait_for(self._leader, timeout_s, "no server leads")
 
     def followers(self) -> list[Server]:
-        """Return the running followers that can reach a quorum."""
+        """Return the running servers that are followers of the leader, and can reach a quorum."""
         return self._in_mode("follower")
 
     def wait_until_serving(self, timeout_s: float = START_S_MAX) -> None:
@@ -140,7 +140,7 @@ class Ensemble:
     # --- faults -----------------------------------------------------------------------------------
 
     def lead(self, server: Server | int) -> Server:
-        """Make this server the leader, as `zkstore lead` does, and return it.
+        """Make the given server the leader, as `zkstore lead` does, and return it.
 
         All clients reconnect, unless the ensemble has `keep_connections=True`.
         """
@@ -178,7 +178,7 @@ class Ensemble:
             server.shun([other for other in self.servers if other not in reached])
 
     def heal(self) -> None:
-        """Remove the partition, so that all servers reach each other again."""
+        """Undo `partition`, so that all servers can reach each other again."""
         for server in self.servers.values():
             server.shun([])
 

@@ -101,18 +101,18 @@ def restore_into(servers: Sequence[Server], source: Path | str, close: Callable[
 class Server:
     """A server that runs for the duration of the `with` block, or from `start` to `close`.
 
-    `settings` are the flags of `zkstore serve`, with underscores: `Server(tick_ms=200, super_digest=...)`. Without
-    `data_dir`, the data is stored in a temporary directory, which `close` removes. The port is chosen at the first
-    start, and stays the same after a restart. On failure, methods raise ServerFailedError with the server's error
-    message.
+    You can pass the options of `zkstore serve` as keyword arguments, with underscores for dashes:
+    `Server(tick_ms=200, super_digest=...)`. Without `data_dir`, the data is stored in a temporary directory, which
+    `close` removes. The port is chosen at the first start, and stays the same after a restart. On failure, methods
+    raise ServerFailedError with the server's error message.
 
-    With `restore`, the server starts on a copy of a snapshot, a backup, or anything else that `zkstore restore` opens.
-    The copy is made only once, by the constructor, so your writes survive a restart. If you also pass `data_dir`, that
-    directory must be new or empty.
+    With `restore`, the server starts on a copy of a snapshot, a backup, or any other source that `zkstore restore`
+    accepts. The copy is made only once, by the constructor, so your writes survive a restart. If you also pass
+    `data_dir`, that directory must be new or empty.
 
-    The environment variable ZKSTORE_COMPILED decides whether the C extension is used. A `compiled` setting that
-    conflicts with it is ignored with a warning. If the environment variable ZKSTORE_FAILPOINTS is set, its value is
-    applied as if you had passed it to `failpoint`.
+    The environment variable ZKSTORE_COMPILED decides whether zkstore's optional C extension is used. If you pass a
+    conflicting value as `compiled`, that value is ignored with a warning. If the environment variable
+    ZKSTORE_FAILPOINTS is set, its value is applied as if you had passed it to `failpoint`.
 
     Attributes:
         data_dir: the data directory.
@@ -166,8 +166,8 @@ class Server:
     def start(self, *, is_waiting: bool = True) -> None:
         """Start the server with its existing data, and wait until it serves clients.
 
-        With `is_waiting=False`, the call waits only until the server listens on its port. The same applies to a member
-        of an `Ensemble` that cannot reach a quorum.
+        With `is_waiting=False`, the call waits only until the server listens on its port. The same applies if the
+        server belongs to an `Ensemble` and cannot reach a quorum.
         """
         if reason := environment.harmful_patch():
             raise ServerFailedError(reason)
@@ -254,7 +254,7 @@ class Server:
 
     @property
     def mode(self) -> str:
-        """The server's role: standalone, leader, follower, observer or looking."""
+        """The server's role: standalone, leader, follower, observer, or looking (for a leader)."""
         return self.run(lambda service: service.peers.mode)
 
     @property
@@ -275,7 +275,7 @@ class Server:
         self._running().wait_until_serving(timeout_s)
 
     def expire(self, session_id: SessionOrClient) -> None:
-        """Expire a session as if it had timed out: its ephemerals are deleted, and its client is notified.
+        """Expire a session as if it had timed out: its ephemeral znodes are deleted, and its client is notified.
 
         Pass either the session's id, or a zkstore or kazoo client. The call returns once every reachable server that
         serves clients has applied the expiry. In an ensemble, call this on the leader, or use `Ensemble.expire`. Raises
@@ -300,7 +300,8 @@ class Server:
     def failpoint(self, text: str) -> Injection:
         """Make this server crash or fail at a failpoint, which is a named place in zkstore's code.
 
-        `text` has the same syntax as the environment variable ZKSTORE_FAILPOINTS. An invalid text raises ConfigError.
+        `text` names the failpoint and an action, as in the example below or in the environment variable
+        ZKSTORE_FAILPOINTS. An invalid text raises ConfigError.
 
             with server.failpoint("log.journal.before_sync=crash@2"):
                 place_orders(server.address)
@@ -320,18 +321,18 @@ class Server:
         return self.failpoint(";".join(f"{name}=fail(ENOSPC)" for name in names))
 
     def disk_slow(self, delay_ms: float) -> Injection:
-        """Make each of this server's syncs take `delay_ms` longer: `with server.disk_slow(300): ...`."""
+        """Make each sync to this server's disk take `delay_ms` longer: `with server.disk_slow(300): ...`."""
         if not delay_ms >= 0:
             raise ValueError(f"delay_ms is at least 0, not {delay_ms}")
         names = [name for name in FAILPOINTS if name.endswith((".sync", ".before_sync"))]
         return self.failpoint(";".join(f"{name}=delay({round(delay_ms)})" for name in names))
 
     def disconnect(self, session_id: SessionOrClient | None = None) -> None:
-        """Close the connection of one session or client, or all connections. The sessions stay alive."""
+        """Close the connection of the given session or client, or by default all connections. Sessions survive."""
         self.run(partial(_disconnect, session_id=None if session_id is None else session_id_of(session_id)))
 
     def shun(self, server_ids: Sequence[Server | int]) -> None:
-        """Block connections to these servers of the ensemble, even across a restart.
+        """Cut this server off from the given servers of its ensemble. The effect lasts across restarts.
 
         Each call replaces the previous list, so `shun([])` unblocks all servers.
         """

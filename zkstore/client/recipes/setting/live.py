@@ -91,17 +91,17 @@ class LiveSetting[T](AsyncOnly):
     in `error`, in these cases:
 
     - The stored value has the wrong type, or
-      [seems to be a different object](keep-copies-current.md#reject-a-wrong-object).
+      [seems to be meant for another setting](keep-copies-current.md#reject-a-wrong-object), judging by its keys.
     - `validate` raises an exception or returns False.
     - You lose the permission to read the znode.
 
-    Entering the block raises NoAuthError if you may not read the znode. It raises InvalidSettingError if the znode is
-    [a folder of values](keep-copies-current.md#a-setting-is-one-znode) rather than one value.
+    Entering the block raises NoAuthError if you may not read the znode. It raises InvalidSettingError if the values
+    seem to be [in the znode's children](keep-copies-current.md#a-setting-is-one-znode) rather than in the znode itself.
 
-    If the client has `wait=False` and no server is reachable, entering does not wait. The setting then starts with its
-    default, and `is_behind` is true until a server answers.
+    If you passed `wait=False` to `connect` and no server is reachable, entering does not wait. The setting then starts
+    with its default, and `is_behind` is true until a server answers.
 
-    A setting without a default is called required, which has these effects:
+    A setting without a default behaves differently:
 
     - Entering raises InvalidSettingError if the znode is missing, empty or invalid.
     - Even with `wait=False`, entering waits up to `connect_timeout_ms` for a server, and then raises
@@ -112,7 +112,8 @@ class LiveSetting[T](AsyncOnly):
     same way as parsed JSON. A setting with `parse` is read-only: `set` and `update` raise TypeError.
 
 
-    The manual also explains [`cache` and `report`](sharing.md), and [secrets](keep-copies-current.md#store-a-secret).
+    See also [the arguments `cache` and `report`](sharing.md), and
+    [how to store a secret](keep-copies-current.md#store-a-secret).
 
     Example:
         async with client.setting("/config/limit", int, default=10, validate=lambda limit: limit > 0) as limit:
@@ -291,7 +292,7 @@ class LiveSetting[T](AsyncOnly):
 
     @property
     def value(self) -> T:
-        """The last valid value. Reading it sends no request. Do not change it in place: use `update`."""
+        """The last valid value. Reading it sends no request. Do not modify the object; call `update` instead."""
         self._check_entered()
         return self._value
 
@@ -311,15 +312,15 @@ class LiveSetting[T](AsyncOnly):
 
     @property
     def is_cached(self) -> bool:
-        """Whether `value` comes from the file `cache`, because no server has supplied a valid value yet."""
+        """Whether `value` comes from the setting's local `cache` file, because no server has sent a valid value yet."""
         return self._is_cached
 
     def changes(self) -> SettingChanges[T]:
         """Yield the current value, and then each new valid value in order, until the setting is closed.
 
-        `value` may be newer than the value that the iterator has just yielded. The iterator may skip values if you
-        leave 16 MiB of them unread. It may also skip values with Apache ZooKeeper, which does not report every change.
-        The latest value is always delivered.
+        The setting's attribute `value` may already be newer than what the iterator has just yielded. The iterator may
+        skip values if you leave 16 MiB of them unread. It may also skip values with Apache ZooKeeper, which does not
+        report every change. The latest value is always delivered.
 
         Example:
             async for value in limit.changes():
@@ -498,7 +499,7 @@ class LiveSetting[T](AsyncOnly):
         When the call returns, the value has been stored, and the setting shows this value or a newer one.
 
         If the reply is lost, the client tries again, but never overwrites a newer value by doing so. If other clients
-        have written meanwhile, it may be unable to tell whether your value was stored. The call then raises
+        have written meanwhile, your client may be unable to tell whether your value was stored. The call then raises
         ConnectionLossError.
 
         `set` replaces the whole stored value. To preserve JSON keys that only other programs use, call `update`
@@ -517,7 +518,7 @@ class LiveSetting[T](AsyncOnly):
                 raise self._unknown_outcome("a set")
 
     async def update(self, function: Callable[[T], T]) -> T:
-        """Store `function(value)` and return it.
+        """Call `function` with the current value, store its result, and return that result.
 
         If another client changes the znode first, `function` is called again with the new value.
 
@@ -529,22 +530,23 @@ class LiveSetting[T](AsyncOnly):
         a list item that has unknown keys, and no field such as `id` or `name` identifies the item. The client cannot
         tell whether the new item should get those keys, so it raises InvalidSettingError and writes nothing.
 
-        A result above 128 KiB is encoded and validated in a worker thread.
+        A result larger than 128 KiB is encoded and validated in a worker thread.
 
         Some pydantic models need care:
 
-        - A validator may read an unknown key, such as a field's former name, and so override your change. `update` then
-          removes that key from all objects in the value. If the value has more than 20 different unknown keys, `update`
-          raises InvalidSettingError instead.
-        - Aliases, computed fields and excluded fields are not unknown keys. A field with aliases is stored under only
-          one of its names.
-        - A field with only a `validation_alias` or only a `serialization_alias` is written under one key and read from
-          another. The client corrects the key when that is needed to read the value back. A value that equals the
-          field's default may be left under the key that is not read.
-        - The client first tests whether pydantic's own JSON reads back as the same value. That JSON has asterisks in
-          place of each secret, so a secret's validator is also called with the asterisks. If the model loads the real
-          secret from elsewhere, the test passes, and only the asterisks are stored.
-        - That test uses `==`, which ignores dataclass fields with `compare=False`. A model in such a field may
+        - Your model's validator may fill a field from an unknown key, such as the field's former name. If preserving
+          that key would undo your change, `update` removes the key from all objects in the value. If the value has more
+          than 20 different unknown keys, `update` raises InvalidSettingError instead of removing the key.
+        - The keys of aliases, computed fields and excluded fields do not count as unknown. A field with aliases is
+          stored under only one of its names.
+        - If a field has only a `validation_alias` or only a `serialization_alias`, pydantic writes it under one key and
+          reads it from another. The client therefore moves the value to the key that pydantic reads. It may skip this
+          step if the value equals the field's default.
+        - Before it stores a model, the client has pydantic convert the model to JSON and back, and compares the result
+          with the original. That JSON has asterisks in place of each secret, such as a `SecretStr`, so your validators
+          also see the asterisks. If the model loads the real secret from elsewhere, the comparison finds no difference,
+          and only the asterisks are stored.
+        - That comparison uses `==`, which ignores dataclass fields with `compare=False`. A model in such a field may
           therefore be stored incorrectly without an error.
 
         Example:

@@ -84,7 +84,7 @@ class BlockingHeld(BlockingWrapper[Held]):
 
     @property
     def time_left_s(self) -> float:
-        """How many seconds you would still hold the lock if no server answered again. 0 after a loss or a release."""
+        """How many seconds you would still hold the lock if no server answered again; 0 if it is lost or released."""
         return 0.0 if self._loop_thread.is_inherited else self._object.time_left_s
 
     def check(self) -> None:

@@ -15,7 +15,7 @@ from zkstore.client.threads.wrappers import (
 
 
 class BlockingMirror(LiveWrapper[Mirror], LiveMapping[Znode]):
-    """A `Mirror` for threads. It may change between two look-ups, but `snapshot()` and `items()` are consistent.
+    """A `Mirror` for threads. It may change between two look-ups; `snapshot()` and `items()` return a consistent copy.
 
     with client.mirror("/services") as services:
         services.changes().on_each(print)

@@ -25,15 +25,15 @@ class BlockingPartitioner(BlockingWrapper[Partitioner]):
     partitions = Forwarded[tuple[str | int, ...]]()
 
     def run(self, function: Callable[[Any, BlockingHeld], object]) -> NoReturn:
-        """Join as a member, and call `function(partition, held)` in a separate thread for each of your partitions.
+        """Call `function(partition, held)` in a separate thread for each partition (part of the job) assigned to you.
 
         When a partition is reassigned, `held.is_lost` becomes true. `function` must notice that and end, for example by
-        using `held.check()` or `held.wait_lost()`. The next member gets the partition only after `function` has ended.
+        using `held.check()` or `held.wait_lost()`. Another client gets the partition only after `function` has ended.
 
-        `run` never returns normally. It ends with an error, with Ctrl-C or `sys.exit()` in a signal handler, when a
-        `time_limit` expires, or when the client is closed. Unless the cause is an error, it then waits up to 10 s for
-        the running calls of `function` to end. A call that takes longer keeps its partition until it returns or the
-        process ends.
+        `run` never returns normally. It ends if an error occurs, you press Ctrl-C, a signal handler calls `sys.exit()`,
+        a `time_limit` expires, or the client is closed. Except after an error, it first waits up to 10 s for the
+        running calls of `function` to end. A call that takes longer keeps its partition until it returns or the process
+        ends.
         """
         check_callback(function)
         loop = self._loop

@@ -18,8 +18,8 @@ from zkstore.client.threads.wrappers import (
 class BlockingQueueItem(BlockingHeld):
     """A `QueueItem` for threads.
 
-    If you lose the item, for example because your session expires, your code keeps running. But the end of the block
-    can then no longer remove the item from the queue.
+    If you lose your claim to the item, for example because your session expires, your code keeps running. However, the
+    item then stays in the queue when your `with` block ends.
     """
 
     id = Forwarded[str]()

@@ -47,7 +47,7 @@ class BlockingLiveSetting[T](LiveWrapper[LiveSetting[T]]):
 
     @property
     def value(self) -> T:
-        """The last valid value. Reading it sends no request. Do not change it in place: use `update`."""
+        """The last valid value. Reading it sends no request. Do not modify the object; call `update` instead."""
         if self._shows_fallback():
             return self._fallback
         return self._content() if self._block is not None else self._loop_thread.run_sync(lambda: self._object.value)
