@@ -319,8 +319,8 @@ CONFIGURATION: Final = (
     KnownDifference(
         "zkstore reads Java's `-D` options from more places than your ZooKeeper may have done. It applies the options "
         "in JAVA_OPTS, and in the file `environment` of Debian's ZooKeeper package. It also applies options that a "
-        "script such as java.env assigns without `export`, and options in an environment variable that such a script "
-        "overwrites.",
+        "script such as java.env assigns without `export`. If such a script overwrites an environment variable, the "
+        "options in the variable's old value still apply, unless the script gives them new values.",
         "ZooKeeper has several start scripts, which read different variables and files.",
     ),
     KnownDifference(
