@@ -61,7 +61,7 @@ def _class(kind: type, public: list[type], first_classes: dict[tuple[str, ...], 
     yield f"## {kind.__name__}"
     yield from _paragraphs(kind.__doc__)
     if (base := next((each for each in kind.__mro__[1:] if each in public), None)) is not None:
-        yield f"It has all members of `{base.__name__}`."
+        yield f"It has all methods and attributes of `{base.__name__}`."
     if issubclass(kind, Enum):
         yield f"Values: {_listed(list(kind.__members__))}."
     elif fields := list(getattr(kind, "_fields", None) or getattr(kind, "__dataclass_fields__", ())):

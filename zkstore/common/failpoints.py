@@ -233,7 +233,10 @@ class InjectedCrash(BaseException):
 
 
 class Injection:
-    """One server's failpoint actions. They last until `disarm`, the end of the `with` block, or an injected crash."""
+    """The faults that a test has injected into one server.
+
+    They last until `disarm`, the end of the `with` block, or an injected crash.
+    """
 
     def __init__(self, scope: Scope, text: str) -> None:
         self._scope = scope
@@ -249,11 +252,11 @@ class Injection:
 
     @property
     def has_fired(self) -> bool:
-        """Whether any of the actions has triggered."""
+        """Whether any of these faults has happened."""
         return any(action.has_fired for actions in self._actions.values() for action in actions)
 
     def disarm(self) -> None:
-        """Remove the actions."""
+        """Remove these faults."""
         with suppress(ValueError):
             _armed.remove(self)
 

@@ -22,7 +22,7 @@ COUNTER_MAX: Final = 0x7FFFFFFF
 
 
 class Stat(NamedTuple):
-    """A znode's metadata, with the eleven fields in wire order.
+    """A znode's metadata, with the same eleven fields as in ZooKeeper.
 
         data, stat = await client.get("/settings")
         await client.set("/settings", b"fast", version=stat.version)

@@ -27,7 +27,7 @@ from zkstore.native import compiled, i64, use_compiled
 
 
 class EventType(IntEnum):
-    """The type of a watch event. Servers send the NODE_ types, and the client generates the others itself.
+    """The type of a watch event. Servers send those whose names begin with `NODE_`; the client makes the others.
 
     is_gone = (await watch.receive()).type is EventType.NODE_DELETED
     """
