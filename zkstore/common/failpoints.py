@@ -252,11 +252,11 @@ class Injection:
 
     @property
     def has_fired(self) -> bool:
-        """Whether any of these faults has happened."""
+        """Whether at least one of the faults that this object injected into the test server has happened."""
         return any(action.has_fired for actions in self._actions.values() for action in actions)
 
     def disarm(self) -> None:
-        """Remove these faults."""
+        """Remove the faults that this object injected into the test server."""
         with suppress(ValueError):
             _armed.remove(self)
 

@@ -42,5 +42,8 @@ class Chroot:
             client.delete(self._path, recursive=True)
 
     def child(self) -> Chroot:
-        """Create a Chroot below this one. It is deleted with this one, even if the process that used it was killed."""
+        """Create a temporary subtree inside this Chroot.
+
+        The subtree is deleted with this Chroot, even if the process that used the subtree was killed.
+        """
         return Chroot(self.address, auth=self._auth).__enter__()

@@ -217,13 +217,13 @@ class Proxy:
 
     @property
     def has_fired(self) -> bool:
-        """Whether all faults that were scheduled have fired, including those with `is_required=False`."""
+        """Whether all scheduled faults have happened, even those that you gave `Proxy.inject` as not required."""
         with self._lock:
             return not self._scheduled
 
     @property
     def is_healed(self) -> bool:
-        """Whether all faults that have fired are over, and each affected session has reconnected or timed out."""
+        """Whether all faults that have happened are over, and each affected session has reconnected or timed out."""
         return not self._injector.unhealed
 
     def wait_until_healed(self) -> None:
@@ -245,7 +245,7 @@ class Proxy:
 
     @property
     def pending(self) -> list[str]:
-        """The scheduled faults that have not fired yet."""
+        """The scheduled faults that have yet to happen, except those that you gave `Proxy.inject` as not required."""
         with self._lock:
             return [f"{scheduled.fault} at {scheduled.text}" for scheduled in self._scheduled if scheduled.is_required]
 
@@ -308,7 +308,7 @@ class Proxy:
 
     @contextmanager
     def silent(self, *, requests: bool = True, replies: bool = True) -> Iterator[None]:
-        """Within the block, hold all traffic back, as a dead network does. Connections stay open."""
+        """Within a `with` block, hold all traffic back, as a dead network does. Connections stay open."""
         directions = []
         if requests:
             directions.append(REQUESTS)
@@ -323,7 +323,7 @@ class Proxy:
 
     @contextmanager
     def delay(self, delay_ms: float) -> Iterator[None]:
-        """Within the block, hold replies and watch events back for at least `delay_ms`."""
+        """Within a `with` block, hold replies and watch events back for at least `delay_ms`."""
         if not delay_ms >= 0:
             raise ValueError(f"delay_ms is at least 0, not {delay_ms}")
         self._delays_s.append(delay_ms / 1000)

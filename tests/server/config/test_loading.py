@@ -413,7 +413,7 @@ def test_unsupported_settings_that_users_would_miss_get_a_warning(tmp_path: Path
     assert [line.replace(str(tmp_path), "") for line in warnings] == [
         "/zoo.cfg:2: forceSync=no: zkstore always syncs a write to disk before it answers the client",
         "/zoo.cfg:4: authProvider.1=org.example.Provider: zkstore cannot load this class;"
-        " it supports only the login schemes ip, digest, x509 and sasl",
+        " it supports only the login schemes ip, digest, x509, sasl and ensemble",
         "/zoo.cfg:5: request_stale_connection_check=false: when a connection closes,"
         " zkstore always drops that connection's waiting requests",
         "/zoo.cfg:9: requireClientAuthScheme=sasl: it has no effect, so clients can connect without a login;"

@@ -202,7 +202,7 @@ class Mailbox[T]:
         self._wake()
 
     async def aclose(self) -> None:
-        """The same as `close`."""
+        """Stop accepting items. This is the async form of `close`."""
         self.close()
 
     def _wake(self) -> None:

@@ -132,7 +132,7 @@ class Members[T](AsyncOnly, LiveMapping[T]):
         return MemberChanges(self, self._opened().changes())
 
     async def sync(self) -> None:
-        """Wait until the mapping reflects everything that was committed before this call.
+        """Wait until the group's mapping of members reflects everything that was committed before this call.
 
         Example:
             async with group.join(name="w1"):

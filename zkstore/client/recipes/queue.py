@@ -384,7 +384,7 @@ class Queue(QueueBase):
         await clean_up(self._client, partial(in_any_session, self._client, partial(dead._delete, errors)))
 
     async def discard(self, dead: DeadItem) -> None:
-        """Delete one of the failed items that `dead()` has returned, if it still exists."""
+        """Delete a failed item, if it still exists. Pass one of the items that `Queue.dead` returns."""
         for folder in (self._queue_paths.dead, self._queue_paths.errors):
             await in_any_session(self._client, partial(_checked(dead)._delete, folder))
 

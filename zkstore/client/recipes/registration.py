@@ -157,7 +157,7 @@ class Registration(AsyncOnly):
 
     @property
     def path(self) -> str:
-        """The path of the znode. With `sequential`, this is the path of the znode that was created most recently."""
+        """The path of the registered znode. If you registered it with `sequential`, this is its most recent path."""
         return self._path
 
     @property

@@ -45,16 +45,16 @@ class Instance:
     Attributes:
         endpoints: additional addresses by name. If the Java library Curator announced the instance, its `sslPort`
             appears here as `ssl`.
-        metadata: a mapping with the instance's own data. It comes from the znode's JSON key `metadata` in the format
-            `serverset`, `payload` in the format `curator`, or `labels` in the format `nerve`. A `payload` that is not a
+        metadata: a mapping with the instance's own data. Libraries store this data under different keys of the
+            znode's JSON: Finagle uses `metadata`, Curator `payload`, and Nerve `labels`. A `payload` that is not a
             JSON object is available as `metadata["payload"]`. If Spring announced the instance, you can read a metadata
             entry such as `zone` as `metadata["zone"]` or as `metadata["metadata"]["zone"]`. With Spring,
             `metadata["id"]` is always the instance's id, and `metadata["name"]` the service's name.
         status: `ALIVE` if the instance accepts requests. If Curator announced the instance with `enabled: false`, the
             status is `STOPPED`. If Spring announced it, you get Spring's own status, such as `OUT_OF_SERVICE`.
         name: the name of its znode.
-        format: the format of the znode: `serverset`, `curator`, `nerve`, `druid`, `kafka` or `dubbo`. Spring's
-            instances have the format `curator`.
+        format: which library's layout the znode's data has: `serverset` (Finagle's), `curator`, `nerve`, `druid`,
+            `kafka` or `dubbo`. Spring's instances have the format `curator`.
     """
 
     host: str

@@ -96,7 +96,7 @@ class Ensemble:
             raise
 
     def close(self) -> None:
-        """Stop all servers, and remove their data unless you gave `data_dir`."""
+        """Stop all servers, and remove their data unless you created the Ensemble with a `data_dir`."""
         for server in self.servers.values():
             server.close()
         for port in self._held_ports:
@@ -192,7 +192,7 @@ class Ensemble:
         self.leader().expire(session_id)
 
     def expire_session(self, session_id: SessionOrClient) -> None:
-        """Do the same as `expire`."""
+        """Expire a session, as if it had timed out. This is an alias of `expire`."""
         self.expire(session_id)
 
     def _id_of(self, server: Server | int) -> int:

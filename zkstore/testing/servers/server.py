@@ -206,7 +206,7 @@ class Server:
         self._end(is_crash=True)
 
     def kill(self) -> None:
-        """Do the same as `crash`."""
+        """Stop abruptly, like kill -9. This is an alias of `crash`."""
         self.crash()
 
     def restart(self) -> None:
@@ -216,7 +216,7 @@ class Server:
         self.start()
 
     def close(self) -> None:
-        """Stop the server, and remove its data unless you gave `data_dir`."""
+        """Stop the server, and remove its data unless you created the Server with a `data_dir`."""
         if self._runner is not None:
             self.crash()
         for injection in self._failpoints.injections:
@@ -294,7 +294,7 @@ class Server:
         )
 
     def expire_session(self, session_id: SessionOrClient) -> None:
-        """Do the same as `expire`."""
+        """Expire a session, as if it had timed out. This is an alias of `expire`."""
         self.expire(session_id)
 
     def failpoint(self, text: str) -> Injection:
