@@ -89,6 +89,8 @@ _OF_ONE_SERVER: Final = {
 }
 FAULTS: Final = {
     **{f"{role}-{name}": fault for role in ("leader", "follower") for name, fault in _OF_ONE_SERVER.items()},
+    # This leader runs for only 0.1 s at a time. If other programs' servers take that time, it is replaced by chance.
+    "leader-always-late": _OF_ONE_SERVER["always-late"]._replace(runs_alone=True),
     "follower-cut-from-leader": ComparedFault(_cut_from_leader, NETWORK),
     "all-stall-in-turn": ComparedFault(partial(_stall, 3, _SHORT, _SHORT), hides=False, slows=True),
     "rolling-restart": ComparedFault(partial(operations.roll, operations.LEADER_LAST), hides=False),
