@@ -195,7 +195,7 @@ async def test_a_deploy_is_one_entry_with_its_label_and_an_undo_has_none(shop: S
     await shop.fail_trial()
     await shop.undo("--subtree", "/shop", "--apply")
     for path in ("/shop", "/shop/a"):
-        found = await shop.owner.ask("txns", path=path)
+        found = await shop.owner.ask("txns", path=path, stopped="true")
         assert [txn.get("deploy") for txn in found["txns"]] == [None, None, "second", "first"]
         assert ["stopped" in txn for txn in found["txns"]] == [False, True, False, False]
 

@@ -1,6 +1,7 @@
 """A server with a closed root, and users who run `zkstore access` against it."""
 
 import json
+import re
 from contextlib import ExitStack
 from typing import NamedTuple
 
@@ -13,6 +14,9 @@ from zkstore.client.operations import Operations
 from zkstore.model.acl import digest_id, perm_letters
 from zkstore.model.identity_names import identity_text
 from zkstore.testing.servers import Server
+
+TEAM = "role:shop:cdrwa"
+MARKED = re.compile(rf"{TEAM},(ip:0\.[0-9.]+):")
 
 
 def credential(user):

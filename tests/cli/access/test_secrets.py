@@ -1,18 +1,14 @@
 """A grant from above never reaches a znode that gives somebody less than its parent does, or once did."""
 
 import random
-import re
 
 import pytest
 
-from tests.cli.access.conftest import credential, who
+from tests.cli.access.conftest import MARKED, TEAM, credential, who
 from zkstore.cli.main import main
 from zkstore.cli.shell.syntax import parse_acl
 from zkstore.control.access.rules import rights_in
 from zkstore.model.text_paths import is_within, parent_of
-
-TEAM = "role:shop:cdrwa"
-MARKED = re.compile(rf"{TEAM},(ip:0\.[0-9.]+):")
 
 
 def test_a_secret_stays_closed_when_its_parents_readers_are_replaced(team):

@@ -4,8 +4,7 @@ import re
 
 import pytest
 
-from tests.cli.access.conftest import credential, who
-from tests.cli.access.test_secrets import MARKED, TEAM
+from tests.cli.access.conftest import MARKED, TEAM, credential, who
 from zkstore.cli.main import main
 from zkstore.cli.shell.syntax import parse_acl
 
@@ -52,7 +51,7 @@ def test_an_undo_of_a_grant_stops_and_advises_a_revoke(team, run):
 def test_an_undo_of_a_grant_writes_exactly_the_old_acls_on_request(team, run):
     team.create("/shop/db", TEAM)
     grant = grant_to_the_reader(team)
-    team.root.set("/shop/db", b"later")
+    team.root.create("/shop/later")
     assert "the next grant would open it" in run("undo", *grant, "--old-acls", "--apply")
     assert team.acl("/shop") == team.acl("/shop/db") == TEAM
 
@@ -120,7 +119,7 @@ def test_a_secret_that_comes_back_after_a_revoke_stays_closed(team, run, way):
     deleted = f"{team.root.exists('/shop').pzxid:#x}"
     team.access("lead", "/shop", "--revoke", "digest:reader", "--apply")
 
-    source = str(team.server.directory)
+    source = str(team.server.data_dir)
     run(
         *{
             "undo --txn": ["undo", "--txn", deleted, "--apply"],
@@ -154,7 +153,7 @@ def test_secrets_that_come_back_into_a_recreated_folder_stay_closed(team, run):
     team.root.delete("/shop/keys", recursive=True)
     team.access("lead", "/shop", "--revoke", "digest:reader", "--apply")
     team.create("/shop/keys", TEAM)
-    run("restore", str(team.server.directory), "--subtree", "/shop/keys", "--at", before, "--merge")
+    run("restore", str(team.server.data_dir), "--subtree", "/shop/keys", "--at", before, "--merge")
     assert reached_by_a_grant(team) == ["/shop"]
     assert team.acl("/shop/keys/a") == team.acl("/shop/keys")
 
