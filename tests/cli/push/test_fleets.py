@@ -83,6 +83,17 @@ def test_a_push_whose_changes_belong_to_two_groups_stops(push, program, folder):
     assert named(program, "/shop/nginx") == ("others", 0)
 
 
+@pytest.mark.parametrize("flags", [("--report", "/followers"), ("--report", "/followers", "--wait", 1), ("--wait", 1)])
+def test_the_hosts_that_a_push_asks_for_are_not_skipped_for_those_of_a_subfolder(push, program, folder, flags):
+    push(*WAIT, 1, *NO_PATIENCE, code=1)
+    push("--apply", "--report", "/others", "--wait", 0, source=folder / "nginx", path="/shop/nginx")
+    write(folder, {"nginx/site.conf": b"other"})
+    assert "a trial has one group" in push("--apply", *flags, code=1)
+    assert program.get("/shop/nginx/site.conf")[0] != b"other"
+    push("--apply")
+    assert program.get("/shop/nginx/site.conf")[0] == b"other"
+
+
 @pytest.mark.heavy
 @pytest.mark.parametrize("path", ["/shop/app/new", "/shop/app/new/deep/er"])
 def test_a_new_path_below_a_named_one_is_tried(fleet, path):

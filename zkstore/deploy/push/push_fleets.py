@@ -66,12 +66,13 @@ class PushFleets:
     def needed(self, changed: Iterable[str]) -> set[Fleet]:
         """Return the fleets whose hosts must be there before these paths are written.
 
+        The options count even if only a subfolder with its own fleet changes, since their hosts may follow it too.
         A replacement counts even if no file changes, or a mistyped option would block all later pushes.
         """
         found = {fleet for path in changed if (fleet := self.at(path))}
-        if self.named and (self.replacement or any(each.group == self.named.group for each in found)):
+        if self.named and (found or self.replacement):
             found.add(self.named)
-        elif self._repeated and self.remembered in found and all(each.path != self._top for each in found):
+        elif self._repeated and found and all(each.path != self._top for each in found):
             found.add(self._repeated)
         return found
 
