@@ -18,6 +18,7 @@ class Host:
         self.now_s, self.loads, self.bad = 0, [], {"bad"}
         self.check_s = 0  # how long its health check takes to fail
         self.starts_again_s = 0  # until when its command fails on good files
+        self.has_listing = True
         self.write(path, pushed)
 
     def write(self, value, pushed=ONE, seconds=20):
@@ -29,7 +30,7 @@ class Host:
         count = len(self.loads)
         for _ in range(seconds):
             self.now_s += 1
-            self.probation.note_path(self.path)
+            self.probation.note_path(self.path, has_listing=self.has_listing)
             live = self.probation.fallback or self.path
             if self.loads[-1:] != [value := live.files[b"a"].decode()]:
                 self.loads.append(value)
@@ -62,6 +63,20 @@ def test_a_push_is_final_even_with_the_files_of_a_failed_edit_and_leaves_nothing
         ["bad"],
         ["worse"],
     )
+
+
+@pytest.mark.parametrize("earlier", [None, ONE])
+def test_a_change_in_a_folder_without_listings_is_final(earlier):
+    host = Host(pushed=earlier)
+    host.has_listing = False
+    assert (host.write("bad", None), host.write("good", None)) == (["bad"], ["good"])
+
+
+def test_the_loss_of_a_listing_alone_does_not_make_a_failed_edit_final():
+    host = Host()
+    assert host.write("bad") == ["bad", "good"]
+    host.has_listing = False
+    assert host.write("bad", None) == []
 
 
 def test_a_new_label_alone_does_not_make_a_failed_edit_final():

@@ -250,6 +250,18 @@ def test_a_host_goes_back_from_a_bad_edit_also_after_a_restart_and_keeps_a_bad_p
     run(main, "asyncio")
 
 
+def test_a_host_keeps_a_push_without_listings(shared: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(probation, "PATIENCE_S", 0.05)
+
+    async def main() -> None:
+        async with host_of(shared.address, tmp_path) as host, host.following():
+            await host.writer.transaction().set("/t", b"").set("/t/a", b"bad-health").commit()
+            await until(lambda: host.ran("health").count("bad-health") > 10)
+            assert (host.has(), host.ran()) == ("bad-health", ["1", "bad-health"])
+
+    run(main, "asyncio")
+
+
 def test_repeated_health_checks_change_no_report_until_they_fail_and_take_back_a_pass(
     address: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -69,10 +69,13 @@ class Probation:
         """What the host must run instead of PATH, or None."""
         return self.good if self._state in _ON_GOOD_FILES else None
 
-    def note_path(self, path: Release) -> None:
-        """Note the newest state of PATH. A write that changes no file, such as a lock, changes nothing."""
+    def note_path(self, path: Release, *, has_listing: bool = True) -> None:
+        """Note the newest state of PATH. A write that changes no file, such as a lock, changes nothing.
+
+        In a folder without any listing, each change may be a push with `--no-listing`, and so counts as a push.
+        """
         before = self._path or Release({}, None)
-        is_push = self._is_push(path.pushed, before.pushed)
+        is_push = self._is_push(path.pushed, before.pushed) if has_listing else path.files != before.files
         if is_push or path.files != before.files:
             if is_push or self._state is not State.FOLLOWING:  # Otherwise a busy file would hide a failure for ever.
                 self.due_s = None

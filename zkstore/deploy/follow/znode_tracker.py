@@ -17,6 +17,7 @@ from zkstore.deploy.follow.probation import Probation, Release
 from zkstore.deploy.follow.reporter import WENT_BACK, Reporter
 from zkstore.deploy.follow.settling import Settling
 from zkstore.deploy.follow.version_applier import Applier, Outcome
+from zkstore.deploy.formats import listing
 from zkstore.errors import ClientError, RequestError
 from zkstore.model.text_paths import parent_of
 lazy from zkstore.deploy.formats.pushed_versions import PushedVersion
@@ -164,15 +165,19 @@ class Tracker:
         pushed = known or await self._reporter.version_of(reading)
         name = f"the state of zxid {reading.snapshot.zxid:#x}"
         if self._probation is not None:
+            if isinstance(contents, Contents):
+                self._probation.note_path(Release(contents.files, pushed), has_listing=self._may_be_listed(reading))
             return reading, await self._apply_on_probation(self._probation, contents, name, pushed)
         return reading, await self._finish(await self._update(contents, name, pushed))
+
+    def _may_be_listed(self, reading: Reading) -> bool:
+        """The listing of a single file is in its parent, which the mirror lacks."""
+        return self._is_file or any(listing.is_listing(each.data) for each in reading.snapshot.znodes.values())
 
     async def _apply_on_probation(
         self, probation: Probation, contents: Contents | ClientError, name: str, pushed: PushedVersion | None
     ) -> str:
         """Apply a state or else the last good files, and have the result judged. Any way back is the next attempt's."""
-        if isinstance(contents, Contents):
-            probation.note_path(Release(contents.files, pushed))
         if (fallback := probation.fallback) is None:
             outcome = await self._update(contents, name, pushed)
         else:
