@@ -39,7 +39,6 @@ FOLDERS = [
     (Config, ..., "max_threads"),
     (Config | None, None, "max_threads"),
     (Model, Model(), "workers"),
-    (dict[str, int], {}, "alice"),
 ]
 
 
@@ -58,6 +57,7 @@ def test_locks_members_and_other_znodes_below_an_unset_setting_are_no_values(add
     async def main() -> None:
         async with clients(address) as (writer, reader, _):
             await writer.create("/shop/motd", b"hello", makepath=True)
+            await writer.create("/shop/visits", b"7")
             await writer.create("/shop/max_threads", b"8", ephemeral=True)
             await writer.create("/shop/db", b"{}", acl=CLOSED)
             async with writer.lock("/shop/leader", name="3"):

@@ -7,11 +7,11 @@ from contextlib import suppress
 from typing import Any, Final, Union, get_args, get_origin
 
 from zkstore.client.operations import Operations
-from zkstore.client.recipes.setting import codec
-from zkstore.client.recipes.setting.dumps import MAPPINGS, is_dataclass, is_model, keys_read
+from zkstore.client.recipes.setting.dumps import is_dataclass, is_model, keys_read
 from zkstore.client.recipes.setting.misspellings import letters_of
 from zkstore.client.recipes.setting.types import fields_of
 from zkstore.errors import NoAuthError, NoNodeError
+from zkstore.model.text_paths import child_of
 
 PUSHED_FOLDER: Final = (
     "it is the listing of a pushed folder, and a setting reads one file; add the file's name to the path, or follow"
@@ -32,43 +32,36 @@ def advice_for(path: str, child: str) -> str:
 
 
 async def value_below(ops: Operations, path: str, kind: Any) -> str | None:
-    """Return the path of a znode below `path` that holds a value for a key of `kind`, or None if none is found.
+    """Return the path of a znode below `path` that holds a value for a field of `kind`, or None if none is found.
 
     Locks, elections and groups may be named like a field too, but their znodes are empty or ephemeral.
+    A dict has no fields, so nothing tells its values from another program's znodes.
     """
-    waiting = await _keys_below(ops, path, kind)
+    waiting = await _fields_below(ops, path, kind)
     for _ in range(_READS_MAX):
         if not waiting:
             break
-        child, child_kind, is_field = waiting.pop(0)
+        child, child_kind = waiting.pop(0)
         with suppress(NoNodeError, NoAuthError):
             data, stat = await ops.get(child)
             if not data:
-                waiting += await _keys_below(ops, child, child_kind)
-            elif not stat.ephemeral_owner and (is_field or _is_valid(child_kind, data)):
+                waiting += await _fields_below(ops, child, child_kind)
+            elif not stat.ephemeral_owner:
                 return child
     return None
 
 
-async def _keys_below(ops: Operations, path: str, kind: Any) -> list[tuple[str, Any, bool]]:
-    """Return the children that are named like a key of `kind`, each with its type, and whether the key is a field."""
+async def _fields_below(ops: Operations, path: str, kind: Any) -> list[tuple[str, Any]]:
+    """Return the children that are named like a field of `kind`, each with that field's type."""
     members = get_args(kind) if get_origin(kind) is Union else (kind,)
     fields = {letters_of(name): part for member in members for name, part in _fields_of(member).items()}
-    mappings = [member for member in members if (get_origin(member) or member) in MAPPINGS]
-    if not (fields or mappings):
+    if not fields:
         return []
     stat = await ops.exists(path)
     if stat is None or not 0 < stat.num_children <= _CHILDREN_MAX:
         return []
-    keys = []
-    for name in sorted(await ops.children(path)):
-        child = f"{path.rstrip('/')}/{name}"
-        if letters_of(name) in fields:
-            keys.append((child, fields[letters_of(name)], True))
-        elif mappings:
-            _, item_kind = get_args(mappings[0]) or (str, Any)
-            keys.append((child, item_kind, False))
-    return keys
+    names = (name for name in sorted(await ops.children(path)) if letters_of(name) in fields)
+    return [(child_of(path, name), fields[letters_of(name)]) for name in names]
 
 
 def _fields_of(kind: Any) -> dict[str, Any]:
@@ -78,11 +71,3 @@ def _fields_of(kind: Any) -> dict[str, Any]:
     if is_dataclass(get_origin(kind) or kind):
         return fields_of(kind)
     return {}
-
-
-def _is_valid(kind: Any, data: bytes) -> bool:
-    try:
-        codec.decode(kind, data)
-    except Exception:  # noqa: BLE001  # A user's validator may raise anything.
-        return False
-    return True
