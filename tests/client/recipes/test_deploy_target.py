@@ -224,6 +224,17 @@ def test_a_target_of_a_closed_path_waits_for_the_push_whose_group_admits_its_rea
     run(main, "trio")
 
 
+def test_a_target_without_a_login_creates_its_group_for_a_path_that_everybody_may_read(shared):
+    async def main():
+        async with clients(shared.address) as (host, reader, _):
+            await host.create("/t", acl=(*digest_acl("deploy", "pw", "rwa"), *READ_ACL))
+            async with running(host) as target:
+                assert await target.is_stored_in(await host.session_lease())
+                assert len(await reader.children("/hosts")) == 1
+
+    run(main, "trio")
+
+
 def test_a_target_with_a_login_opens_no_group_for_a_path_that_may_yet_be_closed(shared):
     async def main():
         async with clients(shared.address) as (stranger, host, _):

@@ -13,7 +13,7 @@ from zkstore.client.session_lease import SessionLease
 from zkstore.deploy.formats import group_acls, trials
 from zkstore.errors import InvalidAclError, NoAuthError, NodeExistsError, NoNodeError
 from zkstore.model.acl import CREATE, OPEN_ACL, READ, READ_ACL, WRITE, Acl, is_hidden
-from zkstore.model.public import public_perms
+from zkstore.model.public import is_public, public_perms
 from zkstore.model.text_paths import child_of, parent_of
 
 _PREFIX: Final = "member_"
@@ -84,7 +84,7 @@ async def _make_group(client: Operations, group: str, followed: str) -> None:
     try:
         while missing := await new_acls.missing_parents(client, child_of(group, _PREFIX)):
             acl = await new_acls.acl_below(client, parent_of(missing[0]))
-            if group_acls.admits_strangers(acl) and await _may_be_closed(client, followed):
+            if group_acls.admits_strangers(acl) and await _needs_closed_group(client, followed):
                 raise MissingGroupError(group)
             with suppress(NodeExistsError):  # Another follower was quicker, perhaps only with a parent.
                 await _create(client, dict.fromkeys(missing, acl))
@@ -94,15 +94,17 @@ async def _make_group(client: Operations, group: str, followed: str) -> None:
         raise MissingGroupError(group) from None
 
 
-async def _may_be_closed(client: Operations, followed: str) -> bool:
-    """Return whether the followed path is closed, or may be once it exists.
+async def _needs_closed_group(client: Operations, followed: str) -> bool:
+    """Return whether strangers must be kept out of the group of a target that follows this path.
 
-    A missing path may get any ACL, so it counts as closed if the target has a login. One without expects an open path.
+    A missing path may get any ACL, so it counts as closed if the target has a login.
     """
     nearest = await _nearest_existing(client, followed)
-    if group_acls.is_closed(await new_acls.acl_of(client, nearest)):
-        return True
-    return nearest != followed and any(each.scheme != "ip" for each in await client._identities() or ())
+    acl = await new_acls.acl_of(client, nearest)
+    has_login = any(each.scheme != "ip" for each in await client._identities() or ())
+    if not has_login and is_public(acl):  # The target is a stranger itself, and could report in no other group.
+        return False
+    return group_acls.is_closed(acl) or (nearest != followed and has_login)
 
 
 async def make_for_push(client: Operations, group: str, path: str) -> bool:
