@@ -54,7 +54,7 @@ def decided(
     choice: Choice | None,
     source: Mapping[bytes, bytes] = frozendict(),
 ) -> Plan:
-    """Return the plan with the chosen ACLs. Without a choice, its `openings` name the znodes that need one.
+    """Return the plan with the chosen ACLs. Without a choice, its `needs_acl_choice` says whether one is due.
 
     Raises StorageError if the user may not see an ACL to pass down.
 
@@ -73,7 +73,7 @@ def _chosen(plan: Plan, old_parents: Acls, parent_acls: Acls, choice: Choice | N
         return plan
     openings, closing = _openings(plan, old_parents, parent_acls)
     if choice is None:
-        return plan._replace(openings=openings)
+        return plan._replace(openings=openings, mixed_parents=sorted(secret_marks.above_spared_secrets(plan)))
 
     filled = {parent_of(path) for path, current, wanted in plan.changes if current is None and wanted is not None}
     for path, current, wanted in plan.changes:

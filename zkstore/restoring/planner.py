@@ -87,9 +87,10 @@ class Plan(NamedTuple):
         ephemerals: how many ephemerals, past or live, were left out.
         live_ephemerals: the paths of the ephemerals that exist now.
         kept_parents: the znodes that are not deleted, because a live ephemeral is below them.
+        spared_acls: the ACLs of those znodes, and of the live ephemerals among the changes.
         cautions: sentences for the preview that do not follow from the steps alone.
         openings: the permissions that the public would gain, by path, until the user chooses; see `openings`.
-        mixed_parents: those of the `history.undo.Undo`, until the user chooses.
+        mixed_parents: the znodes whose old ACL could expose a secret below, until the user chooses; see `secret_marks`.
     """
 
     changes: list[RecordChange]
@@ -98,6 +99,7 @@ class Plan(NamedTuple):
     omissions: Sequence[Omission] = ()
     live_ephemerals: Sequence[bytes] = ()
     kept_parents: frozenset[bytes] = frozenset()
+    spared_acls: Mapping[bytes, tuple[Acl, ...]] = frozendict()
     cautions: Sequence[str] = ()
     openings: Mapping[bytes, int] = frozendict()
     mixed_parents: Sequence[bytes] = ()
@@ -226,14 +228,14 @@ def _steps_of(change: RecordChange, children_created: int) -> Iterator[SubtreeWr
 def _without_ephemerals(changes: Iterable[RecordChange]) -> Plan:
     kept: list[RecordChange] = []
     omissions: list[Omission] = []
-    live: list[bytes] = []
+    live: dict[bytes, tuple[Acl, ...]] = {}
     blocked: set[bytes] = set()
     count = 0
     for change in changes:
         path, current, wanted = change
-        if is_ephemeral(current):
+        if current is not None and is_ephemeral(current):
             count += 1
-            live.append(path)
+            live[path] = acl_of(current)
             if wanted is not None and not is_ephemeral(wanted):
                 blocked.add(path)
                 omissions.append(Omission(text_of(path), "a live ephemeral has its name"))
@@ -250,7 +252,8 @@ def _without_ephemerals(changes: Iterable[RecordChange]) -> Plan:
     above_live = {ancestor for path in live for ancestor in ancestors(path)}
     kept_parents = frozenset(path for path, _, wanted in kept if wanted is None and path in above_live)
     kept = [each._replace(wanted=each.current) if each.path in kept_parents else each for each in kept]
-    return Plan(kept, [], count, omissions, live, kept_parents)
+    kept_acls = {path: own_acl(current) for path, current, _ in kept if current and path in kept_parents}
+    return Plan(kept, [], count, omissions, list(live), kept_parents, live | kept_acls)
 
 
 def _without_forgotten_values(draft: Plan) -> Plan:

@@ -21,8 +21,6 @@ from zkstore.restoring import interim_acls, scheduling
 from zkstore.restoring.counters import ADVANCE_MAX
 from zkstore.restoring.planner import Plan, is_ephemeral, own_acl
 
-GRANT_ADVICE: Final = "Take a grant back with `zkstore access`: --grant the former letters, or --revoke a newcomer"
-
 _NAMED_MAX: Final = 5
 _PERMISSIONS: Final = {
     acls.READ: "read",
@@ -83,7 +81,9 @@ def of_mixed_parents(paths: Sequence[bytes]) -> str:
         return ""
     return (
         f"somebody would lose a permission on {listed(paths)}, and later writes below would stay. A secret among them"
-        f" could then have its parent's ACL, and the next grant would open it. {GRANT_ADVICE}"
+        f" could then have its parent's ACL, and the next grant would open it. If `zkstore access --grant` made this"
+        " change, take it back with that command: --grant the former letters, or --revoke the newcomer. Otherwise use"
+        " the old ACLs, and check the preview of the next grant"
     )
 
 

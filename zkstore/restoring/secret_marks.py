@@ -3,8 +3,8 @@
 A *secret* is a znode that gives somebody less than its parent does. A grant skips it, because the two ACLs differ.
 An undo or a restore can take that difference away in two ways:
 
-- An undo gives a parent an older ACL that gives somebody less, and leaves later writes below it in place. The user must
-  choose that; see `history.undo.Undo.mixed_parents`.
+- A parent gets back an ACL that gives somebody less, while later writes below it stay: because an undo does not cover
+  them, or because they are ephemerals. The user must choose that; see `Plan.mixed_parents`.
 - A deleted secret comes back, and its parent gives somebody less than it did. The secret then gets a mark, as it does
   in a revoke; see `model.acl_marks`.
 
@@ -30,6 +30,21 @@ def narrowed(plan: Plan) -> set[bytes]:
         for path, present, old in preview.changed_acls(plan)
         if roles.named_in((*present, *old)) and not interim_acls.is_within(present, old)
     }
+
+
+def above_spared_secrets(plan: Plan) -> set[bytes]:
+    """Return the `narrowed` znodes that would get the ACL of a secret, which stays only for an ephemeral's sake."""
+    if not plan.spared_acls:
+        return set()
+    parents = narrowed(plan)
+    acls = {path: (present, old) for path, present, old in preview.changed_acls(plan) if path in parents}
+    found = set()
+    for path, acl in plan.spared_acls.items():
+        if (parent := parent_of(path)) in acls:
+            present, old = acls[parent]
+            if _lacks_what_is_lost(acl, present, old) and not _stays_different(acl, old):
+                found.add(parent)
+    return found
 
 
 def returning(plan: Plan) -> dict[bytes, bytes]:

@@ -44,7 +44,7 @@ def test_an_undo_of_a_grant_stops_and_advises_a_revoke(team, run):
     grant = grant_to_the_reader(team)
     team.create("/shop/key", TEAM)
     assert "you must choose first: somebody would lose a permission on /shop, and later" in run("undo", *grant)
-    assert "--revoke a newcomer" in run("undo", *grant, "--apply", code=1)
+    assert "--revoke the newcomer. Otherwise use the old ACLs" in run("undo", *grant, "--apply", code=1)
     assert reached_by_a_grant(team) == ["/shop", "/shop/db"]
 
 
@@ -61,6 +61,30 @@ def test_an_undo_of_a_grant_on_an_empty_folder_stops_if_a_secret_came_later(team
     txn = re.findall(r"--txn (0x\w+)", run("undo", "/shop"))[0]
     team.create("/shop/key", TEAM)
     assert "later writes below would stay" in run("undo", "--txn", txn, "--apply", code=1)
+
+
+@pytest.mark.parametrize("command", ["undo", "restore"])
+@pytest.mark.parametrize("ephemeral", ["/shop/key", "/shop/key/lock"])
+def test_going_back_stops_if_a_secret_stays_because_of_an_ephemeral(team, run, command, ephemeral):
+    since = now(team)
+    grant_to_the_reader(team)
+    if ephemeral != "/shop/key":
+        team.create("/shop/key", TEAM)
+    team.create(ephemeral, TEAM, ephemeral=True)
+    words = {
+        "undo": ["/shop", "--since", since, "--apply"],
+        "restore": [str(team.server.data_dir), "--subtree", "/shop", "--at", since, "--overwrite"],
+    }
+    assert "the next grant would open it" in run(command, *words[command], code=1)
+    assert reached_by_a_grant(team) == ["/shop"]
+
+
+def test_an_ephemeral_that_has_inherited_a_grant_does_not_stop_its_undo(team, run):
+    since = now(team)
+    grant_to_the_reader(team)
+    team.root.create("/shop/instance", ephemeral=True)
+    run("undo", "/shop", "--since", since, "--apply")
+    assert team.acl("/shop") == TEAM
 
 
 def test_an_undo_of_all_changes_since_a_time_needs_no_choice(team, run):
