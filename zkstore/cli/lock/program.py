@@ -210,7 +210,8 @@ class _LockedRun:
             self._supervisor.move_deadline(deadline_s())
 
         self._has_command_started = True
-        variables = {"ZKSTORE_FENCE": str(held.fence), "ZKSTORE_LOCK_ZNODE": held.znode}
+        znode = os.fsdecode(held.znode.encode())  # The command gets it as UTF-8, whatever the locale.
+        variables = {"ZKSTORE_FENCE": str(held.fence), "ZKSTORE_LOCK_ZNODE": znode}
         self._supervisor.start(variables, deadline_s(), timeout_s * _GRACE_FRACTION)
         reporting = asyncio.create_task(report())
         try:
