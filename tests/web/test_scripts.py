@@ -692,7 +692,7 @@ def test_a_locks_long_name_takes_one_line_and_keeps_its_number(page: Page, width
     dress(page, width=width)
     script = f"""(paths) => {{{assets.script("changes")}
       const changes = paths.map((path) => ["created", path]);
-      document.body.replaceChildren($changes.txnShown({{ changes, count: 2, time_ms: 1, zxid: "0x1" }}));
+      document.body.replaceChildren(...$changes.txnsShown([{{ changes, count: 2, time_ms: 1, zxid: "0x1" }}]));
       return [...document.querySelectorAll(".change")].map((each) => each.offsetHeight);
     }}"""
     short, long = page.evaluate(script, ["/a", f"/locks/_c_{'0f-' * 40}-lock-0000000007"])

@@ -273,7 +273,8 @@ def test_find_and_grep_count_matches_and_report_none(made: Made) -> None:
     assert lines(made, "find", "/many/01*", "--count") == [
         str(sum(path.startswith(b"/many/01") for path in made.states[made.end]))
     ]
-    assert lines(made, "grep", "-F", "beside") == ["/app-b: beside"]
+    note = "zkstore inspect: earlier values and deleted znodes were not searched; --history searches them too\n"
+    assert run([str(made.root), "grep", "-F", "beside"]) == (0, "/app-b: beside\n", note)
     assert lines(made, "find", "nobody", code=1) == []
     assert lines(made, "grep", "nobody", "--count", code=1) == ["0"]
 
