@@ -16,6 +16,7 @@ from tests.waiting import DEADLINE_S, wait_until
 from tools.harness.servers import process
 from tools.harness.servers.fork_server import ForkServer
 from zkstore.testing import environment
+from zkstore.testing.ports import free_ports
 
 ENVIRONMENT: Final = environment.for_servers()
 
@@ -65,7 +66,7 @@ def run_zkstore(*arguments: str, given: str = "") -> subprocess.CompletedProcess
 
 
 class ServerProcess(ForkedProcess):
-    """`zkstore serve` on one data directory. The first start picks a free port; later ones keep it.
+    """`zkstore serve` on one data directory, and on the same port after each restart.
 
     Attributes:
         ready_line: what the last start printed on stdout.
@@ -82,7 +83,7 @@ class ServerProcess(ForkedProcess):
     ) -> None:
         self.data_dir = data_dir
         self.log_file = log_file or data_dir.with_name(data_dir.name + ".log")
-        self.port = 0
+        [self.port] = free_ports(1)  # With port 0, another socket could take its port while it is down.
         self.ready_line = ""
         self._flags = flags
         self._stdout = self.log_file.with_name(self.log_file.name + ".out")

@@ -1,6 +1,5 @@
 """Finding the leader of an Apache ensemble by dialling its quorum ports, with and without TLS."""
 
-import socket
 import ssl
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
@@ -23,6 +22,7 @@ from zkstore.net.peers.frames import HelloReply, encode_hello_reply
 from zkstore.net.tls.certificates import Certificates, TlsSettings
 from zkstore.protocol.versions import FIRST
 from zkstore.server.config.loading import load
+from zkstore.testing.ports import free_ports
 
 pytestmark = pytest.mark.trio
 
@@ -107,8 +107,7 @@ async def test_a_server_that_is_not_zookeeper_is_reported_as_such() -> None:
 
 
 async def test_where_nobody_leads_each_server_has_its_reason() -> None:
-    with socket.create_server(("127.0.0.1", 0)) as once:
-        port = once.getsockname()[1]
+    [port] = free_ports(1)
     nowhere = ServerLine(1, (PeerAddress("127.0.0.1", port, 3888),), True, None, None)
     nameless = ServerLine(2, (PeerAddress("a..b", 2888, 3888),), True, None, None)
     with pytest.raises(NoLeaderError) as caught:

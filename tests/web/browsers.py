@@ -1,7 +1,6 @@
 """A real Chromium, driven by Playwright; skipped with a reason where there is none."""
 
 import os
-import re
 import shutil
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
@@ -15,9 +14,7 @@ from playwright.sync_api import Browser, Page, expect, sync_playwright
 from tests.interop.processes import ServerProcess
 from tests.waiting import DEADLINE_MS, wait_until
 from zkstore.control import local_servers
-
-_PORT = re.compile(r"answering over HTTP at 127\.0\.0\.1:(\d+)")
-"""Long enough for a busy machine."""
+from zkstore.testing.ports import free_ports
 
 _PROGRAMS = ("chromium-headless-shell", "chromium", "google-chrome")
 """The first is the same engine without the browser UI, which costs a second for each new window."""
@@ -58,21 +55,14 @@ class WebUiServer(ServerProcess):
     """A server with its web UI, at the same address after each restart."""
 
     def __init__(self, data_dir: Path, *flags: str, environment: Mapping[str, str] | None = None) -> None:
-        super().__init__(data_dir, "--admin-enabled", "true", "--admin-port", "0", *flags, environment=environment)
-        self.http_port = 0
-
-    def launch(self) -> None:
-        """Start, and do not wait."""
-        if self.http_port:
-            self._flags = (*self._flags[:3], str(self.http_port), *self._flags[4:])
-        super().launch()
+        [self.http_port] = free_ports(1)
+        web_ui = ("--admin-enabled", "true", "--admin-port", str(self.http_port))
+        super().__init__(data_dir, *web_ui, *flags, environment=environment)
 
     @property
     def address(self) -> str:
-        """The address of the web UI."""
-        if not self.http_port:
-            wait_until(lambda: _PORT.search(self.log_text()))
-            self.http_port = int(_PORT.findall(self.log_text())[-1])
+        """The address of the web UI, once it has answered."""
+        wait_until(lambda: self.logged("answering over HTTP"))
         return f"http://127.0.0.1:{self.http_port}/"
 
 

@@ -80,9 +80,9 @@ def assert_digests_fit(server: ApacheServer) -> None:
     assert "zk_digest_mismatches_count\t0\n" in server.stats()
 
 
-def served(zkstores: list[ServerProcess], data_dir: Path, port: int = 0) -> ServerProcess:
+def served(zkstores: list[ServerProcess], data_dir: Path, port: int | None = None) -> ServerProcess:
     server = ServerProcess(data_dir, *SUPER)
-    server.port = port
+    server.port = port or server.port
     zkstores.append(server)
     server.start()
     return server

@@ -33,7 +33,7 @@ class Participants:
         for voter in self.voters:
             voter.lock = self.voters[0].lock
             stack.callback(voter.close)
-        self.held = [socket.create_server(("127.0.0.1", 0), backlog=1 << 10) for _ in range(2)]
+        self.held = [socket.create_server(("127.0.0.1", port), backlog=1 << 10) for port in free_ports(2)]
         for listener in self.held:
             stack.callback(listener.close)
         ports = free_ports(9)
