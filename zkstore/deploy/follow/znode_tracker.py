@@ -171,7 +171,7 @@ class Tracker:
         return reading, await self._finish(await self._update(contents, name, pushed))
 
     def _may_be_listed(self, reading: Reading) -> bool:
-        """The listing of a single file is in its parent, which the mirror lacks."""
+        """Return whether the path may have a listing. A single file's is in its parent, which the mirror lacks."""
         return self._is_file or any(listing.is_listing(each.data) for each in reading.snapshot.znodes.values())
 
     async def _apply_on_probation(
