@@ -8,9 +8,10 @@ from pathlib import Path
 
 import pytest
 from kazoo.client import KazooClient
-from playwright.sync_api import Browser, Page, expect
+from playwright.sync_api import Browser, Page, Route, expect
 
 from tests.client.recipes import offering
+from tests.waiting import wait_until
 from tests.web.browsers import WebUiServer, confirm, open_page
 from tests.web.pushers import write
 from zkstore.deploy.formats.pushed_versions import PushedVersion
@@ -20,6 +21,7 @@ pytestmark = pytest.mark.heavy
 
 MARKUP = "<img src=x onerror=alert(1)>"
 SELECTED = "getSelection().toString()"
+HAS_READ_HISTORY = "performance.getEntriesByType('resource').some((each) => each.name.includes('/api/deploys'))"
 
 
 def report(client: KazooClient, host: str = "web1", problem: str = "") -> None:
@@ -134,12 +136,40 @@ def test_other_writes_do_not_make_an_open_page_read_the_history(
     browser: Browser, server: WebUiServer, client: KazooClient
 ) -> None:
     page = open_hosts(browser, server, is_owner=True)
+    wait_until(lambda: page.evaluate(HAS_READ_HISTORY))
     asked: list[str] = []
     page.on("request", lambda request: asked.append(request.url))
     for host in ("web2", "web3"):
         report(client, host)
         expect(page.locator(".hosts td").first).to_have_text(host)
     assert not [url for url in asked if "/api/deploys" in url]
+
+
+def test_the_table_does_not_wait_for_a_slow_history(browser: Browser, server: WebUiServer, client: KazooClient) -> None:
+    page = open_hosts(browser, server, is_owner=True)
+    client.delete("/hosts/member_1")
+    expect(page.locator(".hosts .tag")).to_have_text("missing")
+    held: list[Route] = []
+    page.route("**/api/deploys?*", lambda route: held.append(route))
+    for host in ("web1", "web2"):
+        report(client, host)
+        expect(page.locator(".hosts td")).to_have_text([host, "/shop", "current", "v1", ""])
+    client.delete("/hosts/member_1")
+    expect(page.locator(".hosts h2")).to_have_text("Hosts 0 of 1 host in /hosts")
+    assert len(held) == 1
+    page.unroute("**/api/deploys?*")  # This lets the held request go on.
+    expect(page.locator(".hosts .tag").first).to_have_text("missing")
+
+
+def test_a_history_that_is_unavailable_is_asked_again(
+    browser: Browser, server: WebUiServer, client: KazooClient
+) -> None:
+    page = open_hosts(browser, server, is_owner=True)
+    page.route("**/api/deploys?*", lambda route: route.fulfill(status=503, json={"error": "it is busy"}))
+    client.delete("/hosts/member_1")
+    expect(page.locator(".hosts")).to_contain_text("missing hosts cannot be shown")
+    page.unroute("**/api/deploys?*")
+    expect(page.locator(".hosts .tag")).to_have_text("missing")
 
 
 def test_a_real_fleet_shows_its_stopped_push_and_its_missing_hosts(

@@ -10,6 +10,9 @@ import { stopShown } from "./stopped_push.js";
 
 const TAGS = /** @type {Record<string, string>} */ ({ current: "created", failed: "deleted", behind: "deleted" });
 
+/** @typedef {{zxid: string | null, past: object}} Told what the history has last told, and for which `history_zxid` */
+const NOTHING_TOLD = /** @type {Told} */ ({ zxid: null, past: {} });
+
 /** The hosts of a pushed folder or file, and the version that each runs. It is empty and idle at any other znode. */
 export class HostsPanel {
   /** @param {HTMLElement} element */
@@ -18,8 +21,8 @@ export class HostsPanel {
     this.path = this.drawn = "";
     /** The zxid of the table, or "" if the table may change without a txn. */
     this.zxid = "";
-    /** What the history has last told, and for which path and `history_zxid`. */
-    this.told = { key: "", past: {} };
+    this.told = NOTHING_TOLD;
+    this.isReadingPast = false;
     this.refresher = new Refresher(this.element, () => this.ask(), (answer) => this.draw(answer), {
       pauseMs: 0,
       health: ({ lines, head_count, past }) => [lines?.filter((/** @type {any} */ each) => TAGS[each.state] === "deleted"), head_count, past],
@@ -30,7 +33,8 @@ export class HostsPanel {
   turnTo(path) {
     if (path !== this.path) {
       this.path = path;
-      this.drawn = this.zxid = this.told.key = "";
+      this.drawn = this.zxid = "";
+      this.told = NOTHING_TOLD;
       this.refresher.clear();
     }
     this.renew();
@@ -52,18 +56,25 @@ export class HostsPanel {
       if (this.drawn && error.status !== 403) throw error;
       return { error: error.message };
     });
-    return { ...found, past: found.group && about.sees_past ? await this.pastOf(path, history_zxid) : {} };
+    return { ...found, past: found.group && about.sees_past ? this.pastAt(history_zxid) : {} };
   }
 
-  /** Read the history only if it has news, since the table is read after every txn. @param {string} path @param {string} zxid */
-  async pastOf(path, zxid) {
-    const key = `${zxid} ${path}`;
-    if (key !== this.told.key) {
-      const past = await apiGet("deploys", { path }).catch((error) => ({ error: error.message, mayPass: !error.status || error.status === 503 }));
-      if (past.mayPass) return past; // the next table asks again
-      this.told = { key, past };
-    }
-    return this.told.past;
+  /** Return what the history has told so far. The table does not wait for it, since a large log is slow to read. @param {string} zxid */
+  pastAt(zxid) {
+    if (zxid === this.told.zxid) return this.told.past;
+    if (!this.isReadingPast) this.readPast(zxid);
+    return { ...this.told.past, left: [], left_count: 0 }; // A missing host may have returned.
+  }
+
+  /** @param {string} zxid */
+  async readPast(zxid) {
+    const { path } = this;
+    this.isReadingPast = true;
+    const past = await apiGet("deploys", { path }).catch((error) => ({ error: error.message, mayPass: !error.status || error.status === 503 }));
+    this.isReadingPast = false;
+    if (path === this.path) this.told = { zxid: past.mayPass ? null : zxid, past };
+    if (past.mayPass) this.zxid = ""; // Ask again at the next heartbeat, and not at once.
+    else this.renew();
   }
 
   /** @param {any} answer */
