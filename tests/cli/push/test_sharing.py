@@ -248,6 +248,11 @@ def test_only_a_pattern_that_matches_neither_a_file_nor_a_znode_is_named(push, p
     assert re.findall(r"push: (.*) matches nothing", said) == ["--merge 'limt'", "--exclude '*.md'"]
 
 
+def test_excluding_the_folder_of_git_causes_no_warning(push, folder):
+    write(folder, {".git/HEAD": b""})
+    assert "matches nothing" not in push("--exclude", ".git")
+
+
 @pytest.mark.parametrize("change", [None, "set", "delete"])
 def test_an_excluded_file_stays_listed_and_stays_whose_it_was(push, program, folder, change):
     push("--apply")

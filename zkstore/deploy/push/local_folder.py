@@ -79,12 +79,10 @@ def _read(folder: Path, top: str, txn_bytes_max: int, excluded: Container[str]) 
         with os.scandir(directory) as found:
             for entry in found:
                 name = _name_of(entry)
-                if name == ".git":
-                    continue
                 path = child_of(parent, name)
                 if path in excluded:
                     left_out.add(path)
-                else:
+                elif name != ".git":
                     entries[name] = path, entry
         wanted[parent] = frozenset(entries)
         for name, (path, entry) in sorted(entries.items()):
