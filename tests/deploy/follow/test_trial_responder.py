@@ -250,14 +250,31 @@ def test_a_host_goes_back_from_a_bad_edit_also_after_a_restart_and_keeps_a_bad_p
     run(main, "asyncio")
 
 
-def test_a_host_keeps_a_push_without_listings(shared: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("options", [{}, {"path": "/t/a", "is_file": True}])
+def test_a_host_keeps_a_push_without_listings(
+    shared: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, options: dict[str, Any]
+) -> None:
     monkeypatch.setattr(probation, "PATIENCE_S", 0.05)
 
     async def main() -> None:
-        async with host_of(shared.address, tmp_path) as host, host.following():
+        async with host_of(shared.address, tmp_path) as host, host.following(**options):
             await host.writer.transaction().set("/t", b"").set("/t/a", b"bad-health").commit()
             await until(lambda: host.ran("health").count("bad-health") > 10)
             assert (host.has(), host.ran()) == ("bad-health", ["1", "bad-health"])
+
+    run(main, "asyncio")
+
+
+def test_a_host_of_one_pushed_file_goes_back_from_a_bad_edit(
+    shared: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(probation, "PATIENCE_S", 0.05)
+
+    async def main() -> None:
+        async with host_of(shared.address, tmp_path) as host, host.following(path="/t/a", is_file=True):
+            await host.writer.set("/t/a", b"bad-health")
+            await host.report(lambda report: "went back" in report.problem)
+            assert (host.has(), host.ran()) == ("1", ["1", "bad-health", "1"])
 
     run(main, "asyncio")
 

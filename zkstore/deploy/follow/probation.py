@@ -72,7 +72,7 @@ class Probation:
     def note_path(self, path: Release, *, has_listing: bool = True) -> None:
         """Note the newest state of PATH. A write that changes no file, such as a lock, changes nothing.
 
-        In a folder without any listing, each change may be a push with `--no-listing`, and so counts as a push.
+        Without any listing, each change may be a push with `--no-listing`, and so counts as a push.
         """
         before = self._path or Release({}, None)
         is_push = self._is_push(path.pushed, before.pushed) if has_listing else path.files != before.files

@@ -166,13 +166,16 @@ class Tracker:
         name = f"the state of zxid {reading.snapshot.zxid:#x}"
         if self._probation is not None:
             if isinstance(contents, Contents):
-                self._probation.note_path(Release(contents.files, pushed), has_listing=self._may_be_listed(reading))
+                has_listing = self._has_listing(reading, pushed)
+                self._probation.note_path(Release(contents.files, pushed), has_listing=has_listing)
             return reading, await self._apply_on_probation(self._probation, contents, name, pushed)
         return reading, await self._finish(await self._update(contents, name, pushed))
 
-    def _may_be_listed(self, reading: Reading) -> bool:
-        """Return whether the path may have a listing. A single file's is in its parent, which the mirror lacks."""
-        return self._is_file or any(listing.is_listing(each.data) for each in reading.snapshot.znodes.values())
+    def _has_listing(self, reading: Reading, pushed: PushedVersion | None) -> bool:
+        """Return whether the host has seen a listing of the path, by which it can tell an edit from a push."""
+        if self._is_file:  # Its listing is in its parent, which the mirror lacks. Its version was read from there.
+            return pushed is not None
+        return any(listing.is_listing(each.data) for each in reading.snapshot.znodes.values())
 
     async def _apply_on_probation(
         self, probation: Probation, contents: Contents | ClientError, name: str, pushed: PushedVersion | None
