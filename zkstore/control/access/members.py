@@ -22,7 +22,8 @@ _HISTORY: Final = (
 )
 _LEAVER: Final = "a leaver keeps its sessions, locks and reports, and cannot release them. So stop its programs first"
 _FIRST_ROLE: Final = (
-    "older releases and Apache ZooKeeper refuse a role's members. Before you go back to one, grant each by name"
+    "older releases and Apache ZooKeeper have no roles. Before you go back to one, grant each member by name, and"
+    " revoke the role"
 )
 _PROBLEMS: Final = {
     rules.MAY_NOT_CHANGE: "only its managers and super may change it",
