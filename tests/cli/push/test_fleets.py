@@ -144,6 +144,18 @@ def test_a_subfolder_keeps_a_group_without_a_number_in_which_its_hosts_are(fleet
 
 
 @pytest.mark.heavy
+def test_a_push_without_changes_adds_the_number_one_to_a_group_that_has_none(fleet):
+    fleet.push({"sub/site.conf": "s1"}).ends(0)
+    leave_old_group(fleet, "/shop/app/sub", "/shop/own")
+    fleet.admin.create("/shop/own")
+    own = Host(fleet, "own", "/shop/app/sub", report=("--report", "/shop/own"), then=NOT_BAD)
+    wait_until(lambda: own.ran and fleet.admin.get_children("/shop/own"), lambda: own.process.said)
+    options = ("--report", "/shop/own", "--wait", "1")
+    fleet.push({"site.conf": "s1"}, *options, path="/shop/app/sub", folder="part").ends(0)
+    assert named(fleet.admin, "/shop/app/sub") == ("own", 1)
+
+
+@pytest.mark.heavy
 def test_a_deleted_path_that_hosts_still_run_is_tried(fleet):
     (host,) = fleet.follow(1, then=NOT_BAD)
     wait_until(lambda: fleet.reports()[0].runs, lambda: host.process.said)

@@ -54,6 +54,11 @@ class PushFleets:
         """The named fleet, if the top has had another."""
         return self.named if self.remembered not in (None, self.named) else None
 
+    @property
+    def changes_listing(self) -> bool:
+        """Whether the top's listing lacks the named fleet. A listing without a number only counts as one host."""
+        return bool(self.named) and (self.named != self.remembered or self._stored.has_copy_at(self._top))
+
     def at(self, path: str) -> Fleet | None:
         """Return the fleet that a path at or below the top has after the push."""
         stored = self._stored.at(path)

@@ -239,8 +239,7 @@ def _plan(push: Push, tree: PushedTree) -> Plan:
 
 
 def _names_another_fleet(push: Push, tree: PushedTree) -> bool:
-    fleets = PushFleets(tree, push.stamp.group, push.stamp.wait)
-    return bool(fleets.first or fleets.replacement)
+    return PushFleets(tree, push.stamp.group, push.stamp.wait).changes_listing
 
 
 async def _with_upgrades(client: Client, plan: Plan, pusher: Pusher) -> list[Operation]:
