@@ -17,6 +17,7 @@ from zkstore.deploy.formats import trials
 from zkstore.deploy.formats.reports import Kind, Verdict
 from zkstore.deploy.formats.trials import Change, TrialStep
 from zkstore.errors import NoAuthError
+from zkstore.model.acl import ALL, READ, Acl
 
 # ruff: noqa: F811
 
@@ -254,6 +255,21 @@ def test_a_file_has_the_version_of_its_folder_only_while_it_is_unchanged(shared)
             assert (await target.read_version(state)).label == "one"
             await push(writer, "/t", {"a": b"2"}, "two")
             assert await target.read_version(state) is None
+            assert target.is_listed_in_parent
+
+    run(main, "trio")
+
+
+@pytest.mark.parametrize("is_closed", [True, False])
+def test_a_file_counts_as_unlisted_if_its_folder_is_closed_or_has_no_listing(shared, is_closed):
+    unreadable = [Acl(ALL & ~READ, "world", "anyone")]
+
+    async def main():
+        async with clients(shared.address) as (writer, reader, _), running(reader, "/t/a") as target:
+            await push(writer, "/t", {"a": b"1"}, "one")
+            await (writer.set_acl("/t", unreadable) if is_closed else writer.set("/t", b""))
+            assert await target.read_version({"/t/a": await writer.get("/t/a")}) is None
+            assert not target.is_listed_in_parent
 
     run(main, "trio")
 

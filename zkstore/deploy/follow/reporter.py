@@ -83,6 +83,11 @@ class Reporter:
             self._last_read = reading, await self._target.read_version(reading.snapshot.znodes)
         return self._last_read[1]
 
+    @property
+    def is_listed_in_parent(self) -> bool:
+        """Whether the parent of PATH has listed it, as far as `version_of` has found out."""
+        return self._target is not None and self._target.is_listed_in_parent
+
     async def adopt(self) -> None:
         """Report the version that an earlier follower has run. If this one refuses PATH, nothing else tells."""
         if self._target is not None:

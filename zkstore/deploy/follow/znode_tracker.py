@@ -166,15 +166,14 @@ class Tracker:
         name = f"the state of zxid {reading.snapshot.zxid:#x}"
         if self._probation is not None:
             if isinstance(contents, Contents):
-                has_listing = self._has_listing(reading, pushed)
-                self._probation.note_path(Release(contents.files, pushed), has_listing=has_listing)
+                self._probation.note_path(Release(contents.files, pushed), has_listing=self._has_listing(reading))
             return reading, await self._apply_on_probation(self._probation, contents, name, pushed)
         return reading, await self._finish(await self._update(contents, name, pushed))
 
-    def _has_listing(self, reading: Reading, pushed: PushedVersion | None) -> bool:
+    def _has_listing(self, reading: Reading) -> bool:
         """Return whether the host has seen a listing of the path, by which it can tell an edit from a push."""
-        if self._is_file:  # Its listing is in its parent, which the mirror lacks. Its version was read from there.
-            return pushed is not None
+        if self._is_file:  # Its listing is in its parent, which the mirror lacks.
+            return self._reporter.is_listed_in_parent
         return any(listing.is_listing(each.data) for each in reading.snapshot.znodes.values())
 
     async def _apply_on_probation(
