@@ -1,6 +1,7 @@
 """The web UI's write API: who may write what, and what is refused."""
 
 import json
+import re
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 from typing import Any
@@ -294,6 +295,23 @@ async def test_one_txn_is_taken_back_unless_somebody_was_there_meanwhile(tmp_pat
         plan = await browser.ask("plan", **which)
         await browser.order("take-back", **which, mark=plan["mark"])
         assert (await live.client.get("/a"))[0] == b"1"
+
+
+async def test_an_undo_refuses_a_damaged_log_in_which_it_could_miss_a_change(tmp_path: Path) -> None:
+    async with live_web_ui(tmp_path / "data") as live:
+        await live.client.create("/app")
+        begin = (await live.client.exists("/app")).czxid
+        await live.client.create("/app/missed", b"only in this txn")
+        await live.client.set("/app/missed", b"")
+        await live.client.create("/app/seen")
+    log = tmp_path / "data" / "log" / "data.mdb"
+    async with live_web_ui(tmp_path / "data") as live:
+        with log.open("r+b") as file:  # A start would refuse the damage, so it comes afterwards.
+            for found in re.finditer(b"only in this txn", file.read()):
+                file.seek(found.start())
+                file.write(b"ONLY")
+        refused = await live.browser().ask("plan", what="since", path="/app", at=hex(begin))
+        assert "log is damaged" in refused["error"]
 
 
 async def test_an_undo_that_changes_acls_says_that_it_may_be_done_in_part(
