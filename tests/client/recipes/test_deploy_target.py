@@ -255,13 +255,24 @@ def test_a_file_has_the_version_of_its_folder_only_while_it_is_unchanged(shared)
             assert (await target.read_version(state)).label == "one"
             await push(writer, "/t", {"a": b"2"}, "two")
             assert await target.read_version(state) is None
-            assert target.is_listed_in_parent
+            assert target.parent_has_listing
+
+    run(main, "trio")
+
+
+def test_a_file_that_was_never_pushed_sees_the_listing_of_its_folder(shared):
+    async def main():
+        async with clients(shared.address) as (writer, reader, _), running(reader, "/t/own") as target:
+            await push(writer, "/t", {"a": b"1"}, "one")
+            await writer.create("/t/own", b"1")
+            assert await target.read_version({"/t/own": await writer.get("/t/own")}) is None
+            assert target.parent_has_listing
 
     run(main, "trio")
 
 
 @pytest.mark.parametrize("is_closed", [True, False])
-def test_a_file_counts_as_unlisted_if_its_folder_is_closed_or_has_no_listing(shared, is_closed):
+def test_a_file_sees_no_listing_if_its_folder_is_closed_or_has_none(shared, is_closed):
     unreadable = [Acl(ALL & ~READ, "world", "anyone")]
 
     async def main():
@@ -269,7 +280,7 @@ def test_a_file_counts_as_unlisted_if_its_folder_is_closed_or_has_no_listing(sha
             await push(writer, "/t", {"a": b"1"}, "one")
             await (writer.set_acl("/t", unreadable) if is_closed else writer.set("/t", b""))
             assert await target.read_version({"/t/a": await writer.get("/t/a")}) is None
-            assert not target.is_listed_in_parent
+            assert not target.parent_has_listing
 
     run(main, "trio")
 

@@ -23,7 +23,7 @@ from zkstore.client.recipes.protected import RecipeClient, in_any_session, retry
 from zkstore.client.recipes.report_group import MissingGroupError, ReportZnode
 from zkstore.client.session_lease import SessionLease
 from zkstore.client.transaction import in_batches
-from zkstore.deploy.formats import trial_listing, trials
+from zkstore.deploy.formats import listing, trial_listing, trials
 from zkstore.deploy.formats.pushed_versions import Listings, PushedVersion, Znodes
 from zkstore.deploy.formats.reports import Answer, Kind, Report, Verdict
 from zkstore.deploy.formats.trials import Change, Record, TrialTurn
@@ -97,7 +97,7 @@ class DeployTarget:
     Attributes:
         report: the newest report, which the servers may not have yet.
         turn: the target's turn, or None. It stays as it is while no server answers.
-        is_listed_in_parent: False if `read_version` has found that the parent does not list the path, or is unreadable.
+        parent_has_listing: False if `read_version` has found that the path's parent has no listing, or is unreadable.
             It stays as it is while no server answers.
         moved: notified when `turn` changes, and when the servers store or refuse a report.
     """
@@ -113,7 +113,7 @@ class DeployTarget:
         on_server = self._chroot.to_server(path).decode()
         self.report = Report(on_server, 0, "", socket.gethostname(), secrets.token_hex(8), kind, folder)
         self.turn: OwnTurn | None = None
-        self.is_listed_in_parent = True
+        self.parent_has_listing = True
         self.moved = Notifier()
         self._is_stored = False
         self._refusal = ""
@@ -211,19 +211,19 @@ class DeployTarget:
 
         async def read(ops: Operations) -> PushedVersion | None:
             parent = await ops.get(parent_of(path))
-            version = Listings({parent_of(path): parent, path: znodes[path]}).version_at(path)
-            self.is_listed_in_parent = version is not None
-            if version is None:
-                return None
-            now = await ops.exists(path)
+            parent_data, _ = parent
+            self.parent_has_listing = listing.header_in(parent_data) is not None
+            now = await ops.exists(path) if self.parent_has_listing else None
             _, stat = znodes[path]
-            return version if now is not None and now.mzxid == stat.mzxid else None
+            if now is None or now.mzxid != stat.mzxid:
+                return None
+            return Listings({parent_of(path): parent, path: znodes[path]}).version_at(path)
 
         with anyio.move_on_after(_VERSION_WAIT_S), suppress(ClientError, RequestError):
             try:
                 return await in_any_session(self._client, lambda ops: retry(partial(read, ops)))
             except NoAuthError:
-                self.is_listed_in_parent = False
+                self.parent_has_listing = False
         return None
 
     # --- the turn ---------------------------------------------------------------------------------

@@ -84,9 +84,9 @@ class Reporter:
         return self._last_read[1]
 
     @property
-    def is_listed_in_parent(self) -> bool:
-        """Whether the parent of PATH has listed it, as far as `version_of` has found out."""
-        return self._target is not None and self._target.is_listed_in_parent
+    def parent_has_listing(self) -> bool:
+        """Whether the parent of PATH has a listing, as far as `version_of` has found out."""
+        return self._target is not None and self._target.parent_has_listing
 
     async def adopt(self) -> None:
         """Report the version that an earlier follower has run. If this one refuses PATH, nothing else tells."""

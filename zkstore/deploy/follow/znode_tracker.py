@@ -173,7 +173,7 @@ class Tracker:
     def _has_listing(self, reading: Reading) -> bool:
         """Return whether the host has seen a listing of the path, by which it can tell an edit from a push."""
         if self._is_file:  # Its listing is in its parent, which the mirror lacks.
-            return self._reporter.is_listed_in_parent
+            return self._reporter.parent_has_listing
         return any(listing.is_listing(each.data) for each in reading.snapshot.znodes.values())
 
     async def _apply_on_probation(
