@@ -53,8 +53,8 @@ class SecureEnsemble:
             self.servers[number].wait_until_ready()
 
     def create(self, path: str) -> None:
-        """Write through one server, and check that all running servers see it."""
-        running = [server for server in self.servers.values() if server.is_running and server.port]
+        """Write through one server, and check that all servers that serve see it."""
+        running = [server for server in self.servers.values() if server.is_running and server.ready_line]
         clients = [KazooClient(server.hosts) for server in running]
         try:
             for client in clients:
