@@ -27,9 +27,9 @@ _EPILOG: Final = """\
 The newest version comes last. Each znode below PATH has a history of its own. `zkstore undo PATH` reverts the last
 change, and `zkstore undo --txn ZXID` one that is listed here.
 
-Your own server on this machine needs no login, and super sees everything. Anybody else needs a certificate or a SASL
-login, and the server's HTTP port. They see up to 500 versions, if they may read the znode now and could by its ACL of
-then. Only super sees deleted znodes.
+Your own server on this machine needs no login, and super sees everything. Anybody else needs a role, a certificate
+or a SASL login, and the server's HTTP port. They see up to 500 versions, if they may read the znode now and could by
+its ACL of then. Only super sees deleted znodes.
 Paths are the server's own. If ZKSTORE_SERVER or the profile has a chroot, a path outside it needs --server.
 
 Exit code 0: shown; 1: it failed; 2: wrong usage.
