@@ -16,7 +16,7 @@ from tests.waiting import DEADLINE_S, wait_until
 from zkstore.client import BlockingClient, connect_blocking
 from zkstore.history.trees import TreeInMemory
 from zkstore.model import roles
-from zkstore.model.acl import ADMIN, ALL, READ, WRITE, Acl, digest_id
+from zkstore.model.acl import ADMIN, ALL, CREATE, READ, WRITE, Acl, digest_id
 from zkstore.server.runtime import descriptors
 from zkstore.testing.servers import Ensemble, Server
 from zkstore.web.storage_api import reads
@@ -107,6 +107,31 @@ def client(server: Server) -> Iterator[BlockingClient]:
 @pytest.fixture
 def web(connect: Connect, server: Server, client: BlockingClient) -> Program:
     return connect(server)
+
+
+# --- the ACL of a new znode -----------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("inherits", [False, True])
+def test_a_post_gives_the_public_and_other_users_no_more_than_the_parent_does(connect: Connect, inherits: bool) -> None:
+    parents = {
+        "/open": [EVERYBODY],
+        "/own": [entry(ALL, "ann")],
+        "/published": [entry(ALL, "ann"), Acl(READ, "world", "anyone")],
+        "/hidden-digests": [entry(ALL & ~ADMIN, "ann"), entry(ALL, "bob")],
+        "/drop-box": [entry(CREATE, "ann"), entry(ALL, "bob")],
+    }
+    with Server(admin_port=0, inherit_acl=inherits) as server, connect_blocking(server.address) as client:
+        web = connect(server)
+        for parent, acl in parents.items():
+            client.create(parent, acl=acl)
+            assert web.ask("POST", f"{parent}/new", b"secret").status == 201, parent
+            stored = server.run(lambda service, top=parent: service.replica.tree.acl(f"{top}/new".encode()))
+            is_creator_added = inherits and acl[0].perms != ALL
+            assert list(stored) == acl + [entry(ALL, "ann")] * is_creator_added, parent
+            assert web.ask("POST", f"{parent}/new").status == 409
+        assert connect(server, "eve").ask("POST", "/own/other").status == 403
+        assert [web.ask("POST", path).status for path in ("/none/new", "/")] == [404, 409]
 
 
 # --- tags and preconditions -----------------------------------------------------------------------

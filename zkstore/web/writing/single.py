@@ -12,7 +12,7 @@ from zkstore.client.chroot import Chroot
 from zkstore.client.client import Client
 from zkstore.client.transaction import create_operation
 from zkstore.history.tree_at import RecordOf
-from zkstore.model.acl import OPEN_ACL, Acl
+from zkstore.model.acl import Acl
 from zkstore.model.paths import parent_of
 from zkstore.model.stat import Stat
 from zkstore.protocol.records import DeleteRequest, SetAclRequest, SetDataRequest
@@ -69,7 +69,7 @@ async def create(
     data: bytes | None,
     *,
     bytes_max: int,
-    acl: tuple[Acl, ...] = OPEN_ACL,
+    acl: tuple[Acl, ...],
     parents: Sequence[str] = (),
     **kind: Any,
 ) -> str:
