@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
 import pytest
+import trio
 
 from tests.waiting import DEADLINE_S, wait_until
 from zkstore.client import BlockingClient, connect_blocking
@@ -19,7 +20,7 @@ from zkstore.model import roles
 from zkstore.model.acl import ADMIN, ALL, CREATE, READ, WRITE, Acl, digest_id
 from zkstore.server.runtime import descriptors
 from zkstore.testing.servers import Ensemble, Server
-from zkstore.web.storage_api import reads
+from zkstore.web.storage_api import reads, subtrees
 
 STORAGE = "/api/v1/storage"
 EVERYBODY = Acl(ALL, "world", "anyone")
@@ -391,6 +392,152 @@ def test_http_1_0_and_pipelined_requests_can_wait(
         assert replies.read().count(b"\r\n\r\nsecond") == len(versions)
 
 
+# --- whole folders --------------------------------------------------------------------------------
+
+FOLDER = "/shop?recurse=true"
+
+
+def values(reply: Reply) -> dict[str, Any]:
+    assert reply.status == 200, reply
+    return json.loads(reply.content)["values"]
+
+
+def test_a_folder_has_all_values_but_no_listings_and_no_empty_parents(web: Program, client: BlockingClient) -> None:
+    client.set("/shop", b'zkstore pushed\n{"czxid":0,"version":0}\n')
+    texts = {"/shop/db/host": 'grüß "\0', "/shop/empty": "", "/shop/file": "4", "/shop/file/lock": "me"}
+    for path, text in texts.items():
+        client.create(path, text.encode(), makepath=True)
+    client.create("/shop/logo", b"\xff\0")
+    expected = texts | {"/shop/logo": {"base64": "/wA="}}
+    assert values(web.ask("GET", FOLDER)) == values(web.ask("GET", "/?recurse=true")) == expected
+    assert values(web.ask("GET", "/shop/db/host?recurse=true")) == {"/shop/db/host": texts["/shop/db/host"]}
+
+
+def test_each_write_in_a_folder_ends_a_wait_with_a_later_tag(web: Program, client: BlockingClient) -> None:
+    client.create("/shop/a")
+    zxids = []
+    for change, found in (
+        (lambda: client.create("/shop/a/b", b"1"), {"/shop/a/b": "1"}),
+        (lambda: client.set("/shop/a/b", b"1"), {"/shop/a/b": "1"}),
+        (
+            lambda: client.transaction().set("/shop/a/b", b"2").create("/shop/c").commit(),
+            {"/shop/a/b": "2", "/shop/c": ""},
+        ),
+        (lambda: client.delete("/shop/c"), {"/shop/a/b": "2"}),
+    ):
+        web.begin_wait(FOLDER)
+        client.create("/shop-", sequential=True)
+        client.set_acl("/shop/a", [EVERYBODY, entry(READ, "bob")])
+        change()
+        reply = web.reply()
+        assert values(reply) == {"/shop": "first"} | found
+        zxids.append(int(reply.tag.strip('"').partition("-")[0], 16))
+    assert zxids == sorted(set(zxids))
+
+
+def test_a_wait_follows_a_folder_that_is_deleted_and_created(web: Program, client: BlockingClient) -> None:
+    for change, status in ((client.delete, 404), (client.create, 200)):
+        web.begin_wait(FOLDER)
+        change("/shop")
+        assert web.reply().status == status
+
+
+def test_a_shared_answer_goes_only_to_callers_who_may_read_all_of_it(
+    connect: Connect, server: Server, web: Program, client: BlockingClient
+) -> None:
+    for path in ("/shop/db", "/shop/db/a-secret"):
+        client.create(path, b"x")
+    bob = connect(server, "bob")
+    bob.begin_wait(FOLDER)
+    client.set_acl("/shop/db", [entry(READ, "ann")])
+    client.set_acl("/shop/db/a-secret", [entry(READ, "ann"), entry(READ, "cat")])
+    assert len(values(web.ask("GET", FOLDER))) == 3
+    for reply in (bob.reply(), bob.ask("GET", FOLDER)):
+        assert (reply.status, reply.tag) == (403, None) and b"at /shop/db;" in reply.content
+
+
+@pytest.mark.parametrize(("limit", "most"), [("ZNODES_MAX", 2), ("BYTES_MAX", 1000)])
+def test_a_folder_beyond_a_limit_is_refused_but_rights_come_first(
+    web: Program, client: BlockingClient, monkeypatch: pytest.MonkeyPatch, limit: str, most: int
+) -> None:
+    monkeypatch.setattr(subtrees, limit, most)
+    client.create("/shop/a")
+    assert web.ask("GET", FOLDER).status == 200
+    client.create("/shop/a/b", bytes(1000))
+    refused = web.ask("GET", FOLDER)
+    assert refused.status == 400 and b"/shop has more than" in refused.content
+    client.set_acl("/shop/a", [MANAGED])
+    assert web.ask("GET", FOLDER).status == 403
+
+
+def test_a_change_during_the_encoding_is_neither_mixed_in_nor_missed(
+    web: Program, client: BlockingClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    encoded = subtrees._encoded
+    changes = []
+
+    async def after_a_change(source: Any) -> Any:
+        if changes:
+            await trio.to_thread.run_sync(client.set, "/shop", changes.pop())
+        return await encoded(source)
+
+    monkeypatch.setattr(subtrees, "_encoded", after_a_change)
+    changes.append(b"second")
+    assert values(web.ask("GET", FOLDER)) == {"/shop": "first"}
+    tag = web.ask("GET", FOLDER).tag
+    client.set_acl("/shop", [EVERYBODY, MANAGED])  # The next request must encode the same answer again.
+    changes.append(b"third")
+    assert values(web.ask("GET", f"{FOLDER}&wait=50", if_none_match=tag)) == {"/shop": "third"}
+
+
+def test_waiters_share_one_answer_whose_memory_is_lent_and_comes_back(
+    connect: Connect, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    encoded = subtrees._encoded
+    sources = []
+    monkeypatch.setattr(subtrees, "_encoded", lambda source: sources.append(source) or encoded(source))
+    monkeypatch.setattr(subtrees, "_KEPT_BYTES_MAX", 500_000)
+    with Server(admin_port=0) as server:
+        programs = [connect(server) for _ in range(5)]
+        programs[0].ask("POST", "/shop")
+        for each in programs:
+            each.begin_wait(FOLDER)
+        with connect_blocking(server.address) as client:
+            client.set("/shop", b"x" * 100_000)
+        assert [len(values(each.reply())["/shop"]) for each in programs] == [100_000] * 5
+        assert len(sources) == 2
+        for number, each in enumerate(programs):
+            each.ask("POST", f"/{number}", b"x" * 100_000)
+            each.ask("GET", f"/{number}?recurse=true")
+            each.link.close()
+        wait_until(lambda: 400_000 < held(server)[0] < 500_000 and not held(server)[1])
+
+    monkeypatch.setattr(subtrees, "_KEPT_S", 0.01)
+    with Server(admin_port=0) as server:
+        assert connect(server).ask("GET", "/?recurse=true").status == 200
+        wait_until(lambda: held(server) == (0, 0))
+
+
+def test_without_memory_only_a_small_folder_is_served(server: Server, web: Program, client: BlockingClient) -> None:
+    wait_until(lambda: server.run(lambda service: service.replica.memory.bytes_max))
+    client.create("/large", b"x" * 100_000)
+    server.run(lambda service: service.replica.memory.release_for_http(-1 << 50))
+    assert [web.ask("GET", target).status for target in (FOLDER, "/large?recurse=true")] == [200, 503]
+
+
+# --- parameters -----------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(("name", "key"), [("children", "stat"), ("recurse", "values")])
+def test_a_flag_is_read_as_people_write_it(web: Program, name: str, key: str) -> None:
+    for text in ("=true", "=True", "=1", "=yes", ""):
+        assert key in json.loads(web.ask("GET", f"/shop?{name}{text}").content)
+    for text in ("=false", "=False", "=0", "=no&unknown=1"):
+        assert web.ask("GET", f"/shop?{name}{text}").content == b"first"
+    for text in ("=maybe", "&children&recurse"):
+        assert web.ask("GET", f"/shop?{name}{text}").status == 400
+
+
 # --- limits ---------------------------------------------------------------------------------------
 
 
@@ -466,13 +613,14 @@ def test_a_server_that_lags_never_goes_behind_a_callers_tag(connect: Connect, mo
         tags["/set"] = near.ask("PUT", "/set", b"new").tag
         tags["/deleted"] = near.ask("DELETE", "/deleted").tag
         tags["/created"] = near.ask("POST", "/created", b"new").tag
+        tags["/?recurse=true"] = near.ask("GET", "/?recurse=true").tag
         assert far.ask("GET", "/set").content == b"old"
-        assert [far.ask("GET", path, if_none_match=tag).status for path, tag in tags.items()] == [503] * 3
+        assert [far.ask("GET", path, if_none_match=tag).status for path, tag in tags.items()] == [503] * 4
 
         ensemble.heal()
         ensemble.wait_until_serving()
         monkeypatch.undo()
-        assert [far.ask("GET", path, if_none_match=tag).status for path, tag in tags.items()] == [304, 404, 304]
+        assert [far.ask("GET", path, if_none_match=tag).status for path, tag in tags.items()] == [304, 404, 304, 304]
 
 
 @pytest.mark.heavy
