@@ -16,8 +16,6 @@ from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.progress import progress_to_stderr
 from zkstore.cli.common.terminal import counted
 from zkstore.cli.common.verdict import Result, conclude
-from zkstore.model.record import stat_of
-from zkstore.model.roles import ROLES
 from zkstore.model.sessions import without_tombstones
 from zkstore.model.zxid import epoch_of
 from zkstore.offline.apache import snapshot_writer
@@ -55,8 +53,8 @@ examples:
 """
 
 _HAS_ROLES: Final = (
-    "this tree has roles. Apache ZooKeeper and zkstore 0.12.0 store an ACL that names one, but refuse its members. To"
-    " move there, first grant each member its own rights with `zkstore access PATH --grant`, and export again"
+    "ACLs in this tree name roles. Apache ZooKeeper stores them, but refuses their members. First replace each role"
+    " with its members, as `zkstore manual grants` shows, and export again"
 )
 
 
@@ -83,14 +81,12 @@ def _export(options: argparse.Namespace, report: Report) -> Result:
             value = _write_sqlite(options, source, zxid, progress)
         else:
             # While it is read, `content` notes the znodes whose data `zkstore forget` has replaced with a placeholder.
-            view = source.whole_view(zxid)
-            content = NotedContent(view)
-            roles = view.get(ROLES)  # After a long export, a busy server may have overwritten this tree.
+            content = NotedContent(source.whole_view(zxid))
             is_for_a_server = options.format == "apache"
             write = _write_apache if is_for_a_server else _write_lines
             value = write(options, source, content, progress)
             content.forgotten.add_to(source.report, is_failure=is_for_a_server)
-            if roles and stat_of(roles).num_children:
+            if is_for_a_server and content.names_roles:
                 source.report.warn(_HAS_ROLES)
     if not value:  # The export itself went to stdout, so print no summary.
         return Result()

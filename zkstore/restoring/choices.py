@@ -36,7 +36,7 @@ def advance_max_of(text: str) -> int:
 def questions(plan: Plan, allowance: Allowance, spelling: Spelling) -> list[str]:
     """Return each open question, with its answers."""
     found = []
-    if plan.needs_acl_choice:
+    if plan.openings:
         found.append(
             f"{preview.of_openings(plan)}. Add {spelling.keep_acls} for the target's ACLs, or {spelling.old_acls} for"
             " the old ones"

@@ -1,7 +1,6 @@
 """A server with a closed root, and users who run `zkstore access` against it."""
 
 import json
-import re
 from contextlib import ExitStack
 from typing import NamedTuple
 
@@ -16,7 +15,6 @@ from zkstore.model.identity_names import identity_text
 from zkstore.testing.servers import Server
 
 TEAM = "role:shop:cdrwa"
-MARKED = re.compile(rf"{TEAM},(ip:0\.[0-9.]+):")
 
 
 def credential(user):
@@ -54,9 +52,12 @@ class Team:
             result = main(["access", *words, *login])
         except SystemExit as stop:
             result = stop.code
-        printed = Printed(*self._capsys.readouterr())
+        printed = self.printed()
         assert result == code, printed
         return printed
+
+    def printed(self):
+        return Printed(*self._capsys.readouterr())
 
     def json(self, user, *words, **options):
         return json.loads(self.access(user, *words, "--json", **options).out)

@@ -23,7 +23,7 @@ USERS = ("cat", "dan", "eve")
 ROLES = ("one", "two")
 PATHS = ("/shop", "/shop/a", "/shop/a/b", "/shop/c")
 ROUNDS = 10
-REFUSALS = ("is not in role", "still admits", "changed its ACL meanwhile")
+REFUSALS = ("is not in role", "still admits")
 
 
 def login(user, ensemble):
@@ -38,8 +38,8 @@ def draw(rng, user, role):
             [f"role:{rng.choice(ROLES)}", "--grant", who(user)],
             [f"role:{rng.choice(ROLES)}", "--grant", who(user)],
             [f"role:{rng.choice(ROLES)}", "--revoke", f"digest:{user}"],
-            [rng.choice(PATHS), "--grant", f"{grantee}:{rng.choice(['r', 'w', 'rw'])}"],
-            [rng.choice(PATHS), "--grant", f"{grantee}:{rng.choice(['r', 'w', 'rw'])}"],
+            [rng.choice(PATHS), "--grant", f"{grantee}:{rng.choice(['r', 'w', 'rw'])}", "--only"],
+            [rng.choice(PATHS), "--grant", f"{grantee}:{rng.choice(['r', 'w', 'rw'])}", "--like", "role:team"],
             [rng.choice(PATHS), "--revoke", grantee],
         ]
     )
@@ -69,15 +69,18 @@ def shown_letters(shown, user, path):
     return {letter for each in names for letter in entries_at(shown, path).get(each, "")} & {"r", "w"}
 
 
-def check_result(shown, words, result):
+def check_result(shown, words):
     """A change that has reported success is there, whatever the other manager has done meanwhile."""
-    target, flag, word = words
+    target, flag, word, *reach = words
     name = ":".join(word.split(":")[:2])
     if target.startswith("role:"):
         assert (name in shown["roles"][target.removeprefix("role:")]["members"]) == (flag == "--grant")
     elif flag == "--grant":
-        for path in (target, *result["changed"]):
-            assert entries_at(shown, path)[name] == word.rpartition(":")[2]
+        letters = word.rpartition(":")[2]
+        if reach == ["--only"]:
+            assert entries_at(shown, target)[name] == letters
+        else:
+            assert all(set(entries_at(shown, path)[name]) >= set(letters) for path in PATHS if path.startswith(target))
     else:
         assert not [path for path in PATHS if path.startswith(target) and name in entries_at(shown, path)]
 
@@ -139,7 +142,7 @@ def test_access_shows_what_each_login_can_really_read_and_write(seed, capsys):
             shown = access(rng.choice(MANAGERS), "/shop")
             for words, result in zip(drawn, results, strict=True):
                 if result is not None:
-                    check_result(access("ann", words[0]), words, result)
+                    check_result(access("ann", words[0]), words)
             for user, client in clients.items():
                 client.retry(client.sync)
                 with Tab(servers[user].data_dir, f"digest {credential(user)}") as tab:

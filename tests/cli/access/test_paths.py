@@ -7,14 +7,12 @@ import pytest
 from tests.cli.access.conftest import credential, who
 from zkstore.cli.main import main
 from zkstore.cli.shell.syntax import parse_acl
-from zkstore.control.access.stored import StoredAcls
 from zkstore.model import roles
 from zkstore.testing.proxy import Proxy
 
 TEAM = "role:shop:cdrwa"
-GRANT = ("/shop", "--grant", "ip:10.0.0.1:r", "--apply")
+GRANT = ("/shop", "--grant", "ip:10.0.0.1:r", "--like", "role:shop", "--apply")
 GRANTED = f"{TEAM},ip:10.0.0.1:r"
-UNFINISHED = f"{TEAM},ip:0.148.200.97:"
 
 
 def test_equal_acls_are_folded_and_the_readable_roles_are_expanded(team):
@@ -44,29 +42,41 @@ def test_equal_acls_are_folded_and_the_readable_roles_are_expanded(team):
     assert "/nothing does not exist" in team.access("dev", "/nothing", code=1).err
 
 
-def test_a_grant_reaches_the_znodes_with_the_same_acl_and_leaves_secrets_closed(team):
-    team.create("/shop/same", "role:shop:rw,role:shop:cda")
-    lock = team.client("dev").create("/shop/same/lock-", ephemeral=True, sequential=True)
-    team.create("/shop/secret", "role:shop:ra")
-    team.create("/shop/secret/below", TEAM)
-    team.create("/shop/own", f"{who('lead')}:cdrwa")
-
-    preview = team.json("dev", *GRANT[:-1])
-    assert team.acl("/shop") == TEAM
-    result = team.json("dev", *GRANT)
-    assert preview["changed"] == result["changed"] == ["/shop", "/shop/same", lock]
-    assert list(preview["skipped"]) == list(result["skipped"]) == ["/shop/own", "/shop/secret"]
-    assert [team.acl(path) for path in result["changed"]] == [GRANTED] * 3
-    assert (team.acl("/shop/secret"), team.acl("/shop/secret/below")) == ("role:shop:ra", TEAM)
-    assert "has r already" in team.access("dev", *GRANT).out
-
-
-def test_a_secret_that_a_revoke_has_made_stays_closed(team):
+def test_a_grant_says_what_it_gives_on_each_znode_and_what_it_skips(team):
+    team.root.set_acl("/shop", parse_acl(f"{TEAM},ip:10.0.0.2:rw"))
+    lock = team.client("dev").create("/shop/lock-", ephemeral=True, sequential=True)
     team.create("/shop/secret", TEAM)
-    team.access("dev", *GRANT)
-    team.access("dev", "/shop/secret", "--revoke", "ip:10.0.0.1", "--apply")
-    team.access("dev", "/shop", "--grant", "ip:10.0.0.1:rw", "--apply")
-    assert (team.acl("/shop"), team.acl("/shop/secret")) == (f"{TEAM},ip:10.0.0.1:rw", TEAM)
+    team.create("/shop/secret/shared", f"{TEAM},ip:10.0.0.2:cr")
+    team.create("/shop/own", f"{who('lead')}:cdrwa")
+    grant = ("/shop", "--grant", "ip:10.0.0.1:rwa", "--like", "ip:10.0.0.2")
+    lines = (
+        f"change  /shop  (rw)\nchange  {lock}  (rw)\nchange  /shop/secret/shared  (r)\n"
+        "skip    /shop/own and all below it: you may not read its ACL\n"
+    )
+    given = "ip:10.0.0.1 rw on 2 znodes, and r on 1 znode\n"
+
+    assert team.access("dev", *grant).out.startswith(f"{lines}would grant {given}Nothing was changed")
+    assert team.json("dev", *grant)["granted"] == {"/shop": "rw", lock: "rw", "/shop/secret/shared": "r"}
+    assert "10.0.0.1" not in team.acl("/shop")
+    assert team.access("dev", *grant, "--apply").out == f"{lines}granted {given}"
+    assert (team.acl("/shop/secret"), team.acl(lock)) == (TEAM, f"{TEAM},ip:10.0.0.2:rw,ip:10.0.0.1:rw")
+    assert "ip:10.0.0.1 has already what ip:10.0.0.2 has of rwa" in team.access("dev", *grant, "--apply").out
+
+
+def test_a_grant_with_only_sets_the_letters_of_one_znode(team):
+    team.create("/shop/a", TEAM)
+    for letters in ("rw", "r"):
+        team.access("dev", "/shop", "--grant", f"ip:10.0.0.1:{letters}", "--only", "--apply")
+    assert (team.acl("/shop"), team.acl("/shop/a")) == (GRANTED, TEAM)
+    team.access("dev", "/shop/a", "--grant", "ip:10.0.0.1:r", "--apply")
+    assert team.acl("/shop/a") == GRANTED
+
+
+def test_a_grant_does_the_rest_and_fails_for_a_znode_that_it_may_not_change(team):
+    team.create("/shop/a", f"role:shop:r,{who('lead')}:cdrwa")
+    team.create("/shop/a/b", TEAM)
+    assert team.json("dev", *GRANT, code=1)["problems"] == ["/shop/a: you may not change its ACL"]
+    assert team.acl("/shop") == team.acl("/shop/a/b") == GRANTED
 
 
 def test_an_interrupted_grant_is_finished_by_running_the_same_command(team, before_write):
@@ -76,10 +86,10 @@ def test_an_interrupted_grant_is_finished_by_running_the_same_command(team, befo
     def interrupt():
         raise KeyboardInterrupt
 
-    before_write["/shop/a"] = interrupt
+    before_write["/shop/a/b"] = interrupt
     assert "run the same command again" in team.access("dev", *GRANT, code=130).err
-    assert [team.acl(path) for path in ("/shop", "/shop/a", "/shop/a/b")] == [UNFINISHED, TEAM, GRANTED]
-    assert team.json("dev", *GRANT)["changed"] == ["/shop", "/shop/a"]
+    assert [team.acl(path) for path in ("/shop", "/shop/a", "/shop/a/b")] == [TEAM, GRANTED, TEAM]
+    assert team.json("dev", *GRANT)["changed"] == ["/shop", "/shop/a/b"]
     assert team.acl("/shop") == GRANTED
 
 
@@ -97,24 +107,20 @@ def test_the_grants_of_two_managers_at_once_both_stay(team, before_write):
     assert team.acl("/shop") == team.acl("/shop/a") == f"{other},ip:10.0.0.1:r"
 
 
-def test_a_znode_that_is_closed_during_a_grant_stays_closed(team, before_write):
-    for path in ("/shop/a", "/shop/a/b"):
-        team.create(path, TEAM)
-    before_write["/shop/a"] = lambda: team.root.set_acl("/shop/a", parse_acl("role:shop:ra"))
-    assert "/shop/a: somebody has changed its ACL meanwhile" in team.access("dev", *GRANT, code=1).err
-    # The child had its grant before its parent was closed.
-    assert [team.acl(path) for path in ("/shop", "/shop/a", "/shop/a/b")] == [UNFINISHED, "role:shop:ra", GRANTED]
+@pytest.mark.parametrize("path", ["/shop", "/shop/a"])
+def test_a_znode_that_is_closed_just_before_its_write_stays_closed(team, before_write, path):
+    team.root.set_acl("/shop", parse_acl(f"{TEAM},ip:10.0.0.2:r"))
+    team.root.create("/shop/a")
+    before_write[path] = lambda: team.root.set_acl(path, parse_acl(TEAM))
+    changed = team.json("dev", "/shop", "--grant", "ip:10.0.0.1:r", "--like", "ip:10.0.0.2", "--apply")["changed"]
+    assert team.acl(path) == TEAM and changed == sorted({"/shop", "/shop/a"} - {path})
 
 
-def test_a_grant_fails_if_its_path_changes_before_it_has_a_plan(team, monkeypatch):
-    walk = StoredAcls.walk
-
-    def changed_first(*arguments, **options):
-        team.root.set_acl("/shop", parse_acl("role:shop:ra"))
-        return walk(*arguments, **options)
-
-    monkeypatch.setattr(StoredAcls, "walk", changed_first)
-    assert "/shop: somebody has changed its ACL meanwhile" in team.access("dev", *GRANT, code=1).err
+def test_a_revoke_during_a_grant_is_not_taken_back(team, before_write):
+    team.create("/shop/a", TEAM)
+    before_write["/shop"] = lambda: team.root.set_acl("/shop/a", parse_acl(TEAM))
+    team.access("dev", *GRANT)
+    assert (team.acl("/shop"), team.acl("/shop/a")) == (GRANTED, TEAM)
 
 
 def test_a_znode_that_is_replaced_just_before_its_write_is_named(team, before_write):
@@ -163,8 +169,8 @@ def test_a_roles_members_are_not_gone_through_for_each_znode(team, monkeypatch):
 
 def test_a_grant_on_the_root_stops_at_the_servers_own_znodes(team):
     before = [team.acl(path) for path in ("/zookeeper", "/zookeeper/config")]
-    result = team.json("super", "/", "--grant", TEAM, "--apply")
-    assert result["changed"] == ["/"] and "make an admin" in result["notes"][-1]
+    assert team.json("super", "/", "--grant", TEAM, "--like", "world:anyone", "--apply")["granted"] == {"/": "r"}
+    assert "make an admin" in team.json("super", "/", "--grant", TEAM, "--only", "--apply")["notes"][-1]
     assert [team.acl(path) for path in ("/zookeeper", "/zookeeper/config")] == before
     assert "are admins" in team.access("lead", "role:shop", "--grant", who("new")).out
     team.access("super", "/", "--revoke", who("dev"), "--apply", code=1)
@@ -236,14 +242,33 @@ def test_a_revoke_fails_while_a_role_admits_the_login_or_may(team):
 @pytest.mark.parametrize(
     ("user", "words", "code", "message"),
     [
-        ("dev", "/shop --grant role:shop:r", 1, "only super may do this"),
+        ("dev", "/shop --grant ip:10.0.0.1:r", 1, "Add --like OTHER to grant"),
+        ("super", "/shop --grant ip:10.0.0.1:r", 1, "or --only to change /shop alone"),
+        ("dev", "/shop --grant ip:10.0.0.1:r --like role:shpo", 1, "no ACL at or below /shop names role:shpo"),
+        ("dev", "/shop --grant ip:10.0.0.1:r --like digest:dev", 1, "no ACL at or below /shop names digest:dev"),
+        ("dev", "/shop --grant ip:10.0.0.1:w --like ip:10.0.0.2", 1, "ip:10.0.0.2 has none of w at or below /shop"),
+        ("dev", "/shop --grant ip:10.0.0.1:r --like role:shop --except /shop/b", 1, "/shop/b, which does not exist"),
+        ("dev", "/shop --grant ip:10.0.0.1:r --like role:shop --except /shopping", 2, "a whole path below /shop"),
+        ("dev", "/shop --grant ip:10.0.0.1:r --like role:shop --except /shop/", 2, "a whole path below /shop"),
+        ("dev", "/shop --grant ip:10.0.0.1:r --like role:shop --except a", 2, "no znode's path"),
+        ("dev", "/shop --grant ip:10.0.0.1:r --like role:shop --only", 2, "not allowed with argument --like"),
+        ("dev", "/shop --grant ip:10.0.0.1:r --like role:shop:r", 2, "takes no letters"),
+        ("dev", "/shop --grant ip:10.0.0.1:r --like=", 2, "with its scheme"),
+        ("dev", "/shop --grant ip:10.0.0.1:r --only --except /shop/a", 2, "--except belongs to a grant with --like"),
+        ("dev", "/shop --grant role:shop:r --like role:shop", 2, "somebody else than WHO"),
+        ("dev", "/shop --revoke ip:10.0.0.2 --only", 2, "belong to a grant on a path"),
+        ("dev", "/shop --revoke ip:10.0.0.2 --except /shop/a", 2, "--except belongs to a grant with --like"),
+        ("lead", "role:shop --grant sasl:bob --like digest:dev", 2, "belong to a grant on a path"),
+        ("dev", "/shop --grant role:shop:r --only", 1, "only super may do this"),
         ("dev", "/shop --revoke role:shop", 1, "only super may do this"),
-        ("dev", "/shop --grant role:shpo:r", 1, "there is no role:shpo"),
-        ("super", "/shop --grant role:shpo:r", 1, "there is no role:shpo"),
+        ("dev", "/shop --revoke role:shop:a", 1, "only super may do this"),
+        ("dev", "/shop --revoke role:shop:r", 1, "could no longer read it"),
+        ("dev", "/shop --grant role:shpo:r --like role:shop", 1, "there is no role:shpo"),
+        ("super", "/shop --grant role:shpo:r --only", 1, "there is no role:shpo"),
         ("dev", "/shop --revoke role:shpo", 1, "there is no role:shpo"),
-        ("dev", "/shop --grant digest:web:r", 1, "/shop has no passwords for digest:web"),
-        ("dev", "/shop --grant x509:CN=a:r", 1, "x509 needs a port with TLS"),
-        ("dev", "/ --grant role:shop:r", 1, "you may not change its ACL"),
+        ("dev", "/shop --grant digest:web:r --only", 1, "/shop has no passwords for digest:web"),
+        ("dev", "/shop --grant x509:CN=a:r --like role:shop", 1, "x509 needs a port with TLS"),
+        ("dev", "/ --grant role:shop:r --only", 1, "you may not change its ACL"),
         ("super", "/zookeeper/roles/shop --grant ip:10.0.0.1:r", 1, "belongs to the servers"),
         ("super", "/zookeeper/roles --revoke world:anyone", 1, "belongs to the servers"),
         ("dev", "/shop --grant role:shop", 2, "is WHO:PERMS"),
@@ -257,7 +282,7 @@ def test_a_revoke_fails_while_a_role_admits_the_login_or_may(team):
         ("dev", "/shop --grant digest:web:hunter2:r", 2, "never a password"),
         ("dev", "/shop --grant super:x:r", 2, "with its scheme"),
         ("dev", "/shop --grant ip:10.0.0.1:r --grant ip:10.0.0.2:r", 2, "give it once"),
-        ("dev", "/shop --revoke x509:CN=dev:r", 2, "only a grant on a path takes letters"),
+        ("lead", "role:shop --revoke x509:CN=dev:r", 2, "takes no letters"),
         ("dev", "/shop --grant role:shop:r --manager", 2, "--manager is for a role"),
         ("dev", "/shop --new-password web", 2, "--new-password is for a role"),
         ("dev", "shop --revoke role:shop", 2, "TARGET is a path"),
@@ -265,7 +290,7 @@ def test_a_revoke_fails_while_a_role_admits_the_login_or_may(team):
     ],
 )
 def test_bad_input_gets_a_clear_error_and_changes_nothing(team, user, words, code, message):
-    team.create("/shop/a", TEAM)
+    team.create("/shop/a", f"{TEAM},ip:10.0.0.2:r")
     error = team.access(user, *words.split(), "--apply", code=code).err
     assert message in error and "hunter2" not in error and "again" not in error.replace("again for the next", "")
     assert [team.root.exists(path).aversion for path in ("/shop", "/shop/a", "/zookeeper/roles/shop")] == [0, 0, 1]
@@ -297,3 +322,31 @@ def test_a_leavers_report_is_explained(team):
     team.client("dev").create("/shop/member_", acl=parse_acl("auth::cdrwa,role:shop:r"), ephemeral=True)
     team.access("lead", "role:shop", "--revoke", "digest:dev", "--apply")
     assert "`zkstore shell delete`" in team.access("lead", "/shop", "--revoke", "digest:dev", "--apply", code=1).err
+
+
+def test_a_revoke_of_some_letters_leaves_the_others_and_fails_only_while_a_role_gives_those(team):
+    team.access("super", "role:apps", "--grant", "role:shop", "--manager", "--apply")
+    team.access("lead", "role:apps", "--grant", who("web"), "--apply")
+    team.root.set_acl("/shop", parse_acl(f"{TEAM},role:apps:r,{who('web')}:rw"))
+    team.create("/shop/a", f"{TEAM},{who('web')}:w")
+    assert "revoked digest:web w on 2 znodes" in team.access("lead", "/shop", "--revoke", "digest:web:w", "--apply").out
+    assert (team.acl("/shop"), team.acl("/shop/a")) == (f"{TEAM},role:apps:r,digest:web:r", TEAM)
+    assert "role:apps still admits" in team.access("lead", "/shop", "--revoke", "digest:web:r", code=1).err
+
+
+@pytest.mark.parametrize("change", [("--grant", f"{who('new')}:r", "--only"), ("--revoke", "role:shop")])
+def test_a_change_refuses_a_path_that_an_unset_variable_has_cut_short(team, change):
+    assert "is a variable unset?" in team.access("super", "/shop/", *change, "--apply", code=2).err
+    assert team.acl("/shop") == TEAM
+
+
+def test_an_export_for_apache_warns_only_while_an_acl_names_a_role(team, capsys):
+    def warnings(name):
+        assert main(["export", "--format", "apache", str(team.server.data_dir), name]) == 0
+        return capsys.readouterr().err
+
+    team.access("super", "role:apps", "--grant", "role:shop", "--manager", "--apply")
+    assert "ACLs in this tree name roles" in warnings("first")
+    team.root.set_acl("/shop", parse_acl(f"{who('lead')}:cdrwa"))
+    team.root.set("/shop", b"role")
+    assert "role" not in warnings("second")

@@ -85,7 +85,10 @@ def test_apache_gets_grants_by_name_and_no_role(tmp_path, capsys):
         assert main(["access", *FIRST, *login]) == 1
         assert "Apache ZooKeeper, which has no roles" in capsys.readouterr().err
         assert main(["put", "/shop/a", "1", *login]) == 0
-        assert main(["access", "/shop", "--grant", f"{who('dev')}:cdrwa", "--apply", *login]) == 0
+        assert (
+            main(["access", "/shop", "--grant", f"{who('dev')}:cdrwa", "--like", "world:anyone", "--apply", *login])
+            == 0
+        )
         assert main(["access", "/shop", "--revoke", "world:anyone", "--apply", *login]) == 0
         assert "/shop and 1 znode below it\n  cdrwa  digest:dev (a password)\nnote" in capsys.readouterr().out
         assert main(["access", "/shop", "--revoke", "digest:dev", "--apply", *login]) == 1
@@ -256,7 +259,7 @@ def test_a_password_with_the_wrong_algorithm_is_taken_back(team):
         ("super", "role:shpo --revoke digest:dev", 1, "there is no role:shpo"),
         ("super", "role:new --grant role:shpo --manager", 1, "there is no role:shpo"),
         ("super", "role:new --grant x509:CN=a", 1, "x509 needs a port with TLS"),
-        ("lead", "role:shop --grant x509:CN=dev:r", 2, "only a grant on a path takes letters"),
+        ("lead", "role:shop --grant x509:CN=dev:r", 2, "takes no letters"),
         ("lead", "role:shop --grant role:shop", 2, "cannot be a member"),
         ("lead", "role:shop --grant world:anyone", 2, "only x509, sasl and digest"),
         ("lead", "role:shop --revoke digest:dev --manager", 2, "--manager needs"),

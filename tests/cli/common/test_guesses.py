@@ -131,7 +131,7 @@ def test_no_line_of_the_table_applies_a_preview_or_deletes_a_subtree() -> None:
         ("add user alice", "init --client alice"),
         ("adduser alice", "init --client alice"),
         ("create-user alice", "init --client alice"),
-        ("grant alice /shop", "access /shop --grant x509:CN=NAME:r"),
+        ("grant alice /shop", "access /shop --grant x509:CN=NAME:r --like role:TEAM"),
         ("passwd alice", "access role:TEAM --new-password alice"),
         ("acl /shop", "access /shop"),
         ("replace zk3 zk4", "init --replace OLD NEW"),

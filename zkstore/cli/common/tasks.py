@@ -52,8 +52,8 @@ Stop that program. Only if it cannot go on working, end its session:
 _GRANT: Final = """\
 To see who may do what with a znode:
   zkstore access {path:/}
-To preview a grant of the letters cdrwa (create, delete, read, write, admin), which --apply then makes:
-  zkstore access {path:/PATH} --grant x509:CN=NAME:r
+To preview letting a login read wherever a role may, which --apply then does:
+  zkstore access {path:/PATH} --grant x509:CN=NAME:r --like role:TEAM
 To preview adding a login to a role:
   zkstore access role:TEAM --grant x509:CN=NAME"""
 
@@ -117,9 +117,9 @@ To see who you are:
 To log in, add a user, or require a login, see:
   zkstore manual security""",
     "user add, account add": """\
-A login is a certificate or a password. To issue a certificate, in the folder of `zkstore init`:
+A login is a certificate or a password. To give a program its own certificate, in the folder of `zkstore init`:
   zkstore init --client {1:NAME}
-To preview a password for a new member of a role, which --apply then makes:
+To preview a password for a person or an HTTP program in a role, which --apply then makes:
   zkstore access role:TEAM --new-password {1:NAME}
 For SASL users, and for a server without roles, see:
   zkstore manual security""",
@@ -133,8 +133,8 @@ To see a role's members:
   zkstore access role:{1:TEAM}
 To preview adding a login to it; --apply does it, and creates the role if need be:
   zkstore access role:{1:TEAM} --grant x509:CN=NAME
-To preview giving the role a subtree:
-  zkstore access /PATH --grant role:{1:TEAM}:cdrwa""",
+To preview giving the role what everybody may use in a subtree:
+  zkstore access /PATH --grant role:{1:TEAM}:cdrwa --like world:anyone""",
     "cert, certificate, tls, ssl, ca": """\
 To write the files of a new ensemble, with certificates:
   zkstore init HOST

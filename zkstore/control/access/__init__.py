@@ -4,7 +4,8 @@ names      reads the WHO of a grant or a revoke
 rules      decides what becomes of each ACL, and which roles still admit a login
 stored     reads and writes ACLs by their versions, across lost connections
 outcome    the result of a change, or of its preview
-subtrees   shows, grants and revokes at and below a path
+subtrees   shows and revokes at and below a path
+grants     grants on one znode, or on a subtree
 members    shows a role, creates it, and changes its members
 passwords  makes a password, and tries it
 releases   checks that all servers know roles

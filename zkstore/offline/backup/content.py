@@ -5,6 +5,9 @@ from typing import Protocol
 
 from zkstore.common.checksum import crc32
 from zkstore.errors import DamageError
+from zkstore.model import roles
+from zkstore.model.acl import ROLE
+from zkstore.model.record import acl_of
 from zkstore.model.tree import DIGEST_MASK, SessionRecord, session_digest
 from zkstore.offline.inspection.placeholders import ForgottenZnodes
 from zkstore.offline.inspection.view import View
@@ -34,13 +37,19 @@ class TreeContent(Protocol):
 
 
 class NotedContent:
-    """A `TreeContent` that collects, while it is read, the znodes whose data `zkstore forget` has erased."""
+    """A `TreeContent` that takes notes while it is read.
+
+    Attributes:
+        forgotten: the znodes whose data `zkstore forget` has erased.
+        names_roles: whether an ACL names a role, other than as the manager of another.
+    """
 
     def __init__(self, content: TreeContent) -> None:
         self._content = content
         self.zxid = content.zxid
         self.znodes_expected = znode_count(content)
         self.forgotten = ForgottenZnodes()
+        self.names_roles = False
 
     @property
     def digest(self) -> int:
@@ -51,7 +60,11 @@ class NotedContent:
         return self._content.sessions
 
     def znodes(self) -> Iterator[tuple[bytes, bytes]]:
-        return self.forgotten.noting(self._content.znodes())
+        scheme = ROLE.encode()
+        for path, record in self.forgotten.noting(self._content.znodes()):
+            if not self.names_roles and scheme in record and not path.startswith(roles.PREFIX):
+                self.names_roles = bool(roles.named_in(acl_of(record)))
+            yield path, record
 
 
 def znode_count(content: TreeContent) -> int | None:

@@ -22,8 +22,8 @@ export class Questions {
     fill(this.wrong);
     if (plan.openings) {
       this.ask("Choose the ACLs", plan.openings, [
-        ["Keep the ACLs that apply there now", { keep_acls: "true" }],
-        ["Use the old ACLs, and accept that risk", { old_acls: "true" }],
+        ["Keep it closed, with the ACLs that apply there now", { keep_acls: "true" }],
+        ["Use the old ACLs, and so open it to everybody", { old_acls: "true" }],
       ]);
     }
     if (plan.far_counters) {

@@ -42,7 +42,7 @@ def mark(action: Action) -> str:
         hashes = [_hash(hashes)]
     hashes += (_hash([effect.value]) for effect in preview.affected_ephemerals(action.plan))
     # A parent that is closed after the preview calls for a new one, which offers the choice.
-    if action.plan.needs_acl_choice:
+    if action.plan.openings:
         hashes.append(_hash(["openings"]))
     return "-".join(hashes)
 
