@@ -1,7 +1,7 @@
 """History as JSON: the retained range, a znode's versions, txns, and the differences between two points in time."""
 
 from collections import deque
-from functools import partial
+from functools import lru_cache, partial
 from typing import Any, Final
 
 from zkstore.common.slicing import sorted_in_steps
@@ -132,16 +132,20 @@ def versions(reader: UserView, path: bytes) -> dict[str, Any]:
     source = trees.source()
     begin = znode_versions.history_start(source)
     origins = source.origins(up_to_zxid=begin)
-    found: deque[dict[str, Any]] = deque(maxlen=_VERSIONS_MAX)
+    newest: deque[ZnodeVersion | dict[str, Any]] = deque(maxlen=_VERSIONS_MAX)
     multi_zxids: deque[int] = deque(maxlen=_VERSIONS_MAX)
     has_held_listing = False
+    may_see = lru_cache(1)(access.may_see_version)  # Most versions have the ACL of the one before.
     for version in znode_versions.versions(source, path, trees.end_zxid, origins=origins):
         acls_then = (version.acl, version.acl_was) if version.what is ChangeKind.ACL else (version.acl,)
-        if access.may_see_version(version.czxid, current, *acls_then):
-            found.appendleft(_version_value(reader, version, origins))
+        if may_see(version.czxid, current, *acls_then):
+            # Most versions are dropped again, so only those are formatted now whose values are too long to keep.
+            is_long = len(version.data or b"") + len(version.was or b"") > 2 * _VERSION_BYTES_MAX
+            newest.appendleft(_version_value(reader, version, origins) if is_long else version)
             if version.parts:
                 multi_zxids.append(version.zxid)
                 has_held_listing |= listing.is_listing(version.data)
+    found = [each if isinstance(each, dict) else _version_value(reader, each, origins) for each in newest]
     if not found and current is None:
         raise NoNodeError(path)
     if found and found[-1]["what"] == ChangeKind.FOUND.value:  # The tree of its own txn is gone.
