@@ -3,7 +3,8 @@
 import re
 import signal
 import subprocess
-from contextlib import closing
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
 from http.client import HTTPConnection
 from pathlib import Path
 from urllib.parse import urlsplit
@@ -18,6 +19,8 @@ from tools.harness.servers import under_test
 from tools.harness.servers.ensemble_under_test import EnsembleUnderTest
 from zkstore import manual
 from zkstore.client import connect_blocking
+from zkstore.model.acl import READ, Acl
+from zkstore.testing.ports import free_ports
 from zkstore.testing.servers import Server
 
 pytestmark = pytest.mark.interop
@@ -30,36 +33,84 @@ def http_port(data_dir: Path) -> int:
 @pytest.mark.heavy
 def test_the_program_prints_what_the_page_says(tmp_path: Path) -> None:
     page = manual.page("http").replace(":8080 &\n", ":8080 > printed &\n")
-    check = "```sh\nuntil grep -q 9 printed; do sleep 0.1; done; cat printed\n```\n"
-    documented.run(f"{page}\n{check}```text\nthreads: 8\nthreads: 9\n```\n", tmp_path)
+    check = """```sh
+until grep -q db1 printed; do sleep 0.1; done; zkstore put /app/threads 4 > /dev/null 2>&1
+until grep -q threads printed; do sleep 0.1; done; cat printed
+```
+```text
+{"/app/db/host":"db1"}
+{"/app/db/host":"db1","/app/threads":"4"}
+```
+"""
+    documented.run(f"{page}\n{check}", tmp_path)
+
+
+def test_the_curl_example_sends_no_write_after_a_failed_read() -> None:
+    (write,) = re.findall(r"^curl .*-X PUT.*", manual.page("http"), re.MULTILINE)
+    done = subprocess.run(["sh", "-c", f"curl() {{ echo sent; }}; etag=; {write}"], capture_output=True, check=False)
+    assert done.returncode and not done.stdout
+
+
+@contextmanager
+def following(folder: Path, urls: list[str]) -> Iterator[tuple[Path, Path]]:
+    """Run the manual's program on /app, and yield the files of its output and of its errors."""
+    require("node")
+    (program,) = re.findall(r"(?s)```js\n(.*?)```", manual.page("http"))
+    (folder / "follow.mjs").write_text(program)
+    (folder / "web.auth").write_text("digest:web:secret\n")
+    printed, errors = folder / "printed", folder / "errors"
+    command = ["node", "follow.mjs", "/app", "web.auth", *urls]
+    with (
+        printed.open("w") as stdout,
+        errors.open("w") as stderr,
+        subprocess.Popen(command, cwd=folder, stdout=stdout, stderr=stderr) as node,
+    ):
+        try:
+            yield printed, errors
+        finally:
+            node.kill()
 
 
 @pytest.mark.heavy
 def test_the_program_goes_on_when_its_server_is_killed(tmp_path: Path) -> None:
-    require("node")
-    (program,) = re.findall(r"(?s)```js\n(.*?)```", manual.page("http"))
-    (tmp_path / "threads.mjs").write_text(program)
-    (tmp_path / "web.auth").write_text("digest:web:secret\n")
-    printed = tmp_path / "printed"
     settings = {"admin.enableServer": "true", "admin.serverPort": "0"}
-    with EnsembleUnderTest(under_test.zkstore(), tmp_path, settings) as ensemble, printed.open("w") as output:
+    with EnsembleUnderTest(under_test.zkstore(), tmp_path, settings) as ensemble:
         leader = ensemble.wait_until_serving()
         numbers = [(leader + step) % 3 for step in range(3)]
         urls = [f"http://127.0.0.1:{http_port(ensemble.data_dir(number))}" for number in numbers]
         host, port = ensemble.addresses[numbers[-1]]
         with connect_blocking(f"{host}:{port}") as client:
-            client.create("/threads", b"4")
+            client.create("/app/threads", b"4", makepath=True)
 
-        with subprocess.Popen(["node", "threads.mjs", "web.auth", *urls], cwd=tmp_path, stdout=output) as node:
-            try:
-                wait_until(lambda: "5" in printed.read_text())
-                ensemble.kill(leader, signal.SIGKILL)
-                with connect_blocking(f"{host}:{port}") as client:
-                    client.retry(lambda: client.set("/threads", b"6"))
-                wait_until(lambda: "6" in printed.read_text())
-            finally:
-                node.kill()
-    assert list(dict.fromkeys(printed.read_text().splitlines())) == ["threads: 4", "threads: 5", "threads: 6"]
+        with following(tmp_path, urls) as (printed, _):
+            wait_until(lambda: "4" in printed.read_text())
+            ensemble.kill(leader, signal.SIGKILL)
+            with connect_blocking(f"{host}:{port}") as client:
+                client.retry(lambda: client.set("/app/threads", b"6"))
+            wait_until(lambda: "6" in printed.read_text())
+    assert list(dict.fromkeys(printed.read_text().splitlines())) == ['{"/app/threads":"4"}', '{"/app/threads":"6"}']
+
+
+@pytest.mark.heavy
+def test_the_program_keeps_its_values_through_an_error_page_a_403_and_a_404(tmp_path: Path) -> None:
+    (nobodys_port,) = free_ports(1)
+    with (
+        Server(tmp_path / "data", admin_port=0) as server,
+        running("nginx-of-the-manual", tmp_path / "proxy", nobodys_port) as proxy_port,
+        connect_blocking(server.address) as client,
+    ):
+        client.create("/app/threads", b"4", makepath=True)
+        urls = [f"http://127.0.0.1:{port}" for port in (proxy_port, http_port(server.data_dir))]
+        with following(tmp_path, urls) as (printed, errors):
+            wait_until(lambda: "4" in printed.read_text())
+            assert "Error: 502" in errors.read_text()
+            client.create("/app/secret", acl=[Acl(READ, "ip", "192.0.2.7")])
+            wait_until(lambda: "Error: 403" in errors.read_text())
+            client.transaction().delete("/app/secret").delete("/app/threads").delete("/app").commit()
+            wait_until(lambda: "Error: 404" in errors.read_text())
+            client.transaction().create("/app").create("/app/threads", b"6").commit()
+            wait_until(lambda: "6" in printed.read_text())
+    assert printed.read_text().splitlines() == ['{"/app/threads":"4"}', '{"/app/threads":"6"}']
 
 
 @pytest.mark.parametrize("proxy", ["nginx-of-the-manual", "caddy-of-the-manual", "haproxy-of-the-manual"])

@@ -17,7 +17,7 @@ PARTS: Final = {
         "guarantees": "what you can rely on for writes, reads and locks, and where that ends",
         "folders": "deploy config files from git to nginx or any other program; roll back; promote from staging",
         "sharing": "share settings between programs; keep a live copy of a subtree; discover services",
-        "http": "read, change and follow a value over HTTP, with curl or Node.js",
+        "http": "read, change and follow values and folders over HTTP, with curl or Node.js",
         "recipes": "use locks, elections and queues; run a cron job under a lock",
         "service": "run a secured ensemble under systemd; add clients; add, remove or replace a server",
         "teams": "let a team add and remove its own people and passwords, by roles",
