@@ -367,7 +367,7 @@ def test_a_remote_waiter_is_served_only_while_some_acl_names_it(
         ("GET /shop?wait=30s", None, "needs the header If-None-Match"),
         ("GET /shop?wait=30s", "", "needs the header If-None-Match"),
         ("GET /shop?wait=30s", "1-a", "with its double quotes"),
-        ("DELETE /shop?wait=30s", '"x"', "a DELETE cannot wait"),
+        ("DELETE /shop?wait=30s", '"x"', "only GET and HEAD can wait"),
     ],
     ids=lambda text: str(text)[:24],
 )
@@ -536,6 +536,48 @@ def test_a_flag_is_read_as_people_write_it(web: Program, name: str, key: str) ->
         assert web.ask("GET", f"/shop?{name}{text}").content == b"first"
     for text in ("=maybe", "&children&recurse"):
         assert web.ask("GET", f"/shop?{name}{text}").status == 400
+
+
+def test_a_write_with_an_unknown_parameter_changes_nothing(web: Program, client: BlockingClient) -> None:
+    before = client.exists("/shop")
+    for line, words in {
+        "PUT /shop?cas=0": "version=N",
+        "PUT /shop?Version=0": "version=N",
+        "PUT /shop?verison=0": "did you mean version?",
+        "PUT /shop?version=0&x": "it takes version",
+        "POST /shop/new?version=0": "a POST always fails if the znode exists",
+        "POST /shop/new?ephemeral=true": "only persistent znodes",
+        "DELETE /shop?recurse": "deleteall",
+    }.items():
+        reply = web.ask(*line.split())
+        assert reply.status == 400 and words in json.loads(reply.content)["error"], line
+    assert client.exists("/shop") == before
+
+
+@pytest.mark.parametrize(
+    ("target", "body", "words"),
+    [
+        ("/api/create", {"path": "/shop/new", "ephemeral": True}, "it takes path, data, acl, mode"),
+        ("/api/set", {"path": "/shop", "version": 0, "Data": "eA=="}, "did you mean data?"),
+        ("/api/set?version=7", {"path": "/shop", "version": 0}, "put it into the JSON body"),
+        ("/api/delete", {"path": "/shop", "version": 0, "count": 1, "dry_run": True}, "no parameter 'dry_run'"),
+        ("/api/copy", {"path": "/shop", "target": "/copy", "move": True}, "did you mean moves?"),
+        ("/api/import?path=/shop/new&file_acl=1", {"path": "/a", "data": ""}, "did you mean file_acls?"),
+        ("/api/import?path=/shop/new&old_acls=", {"path": "/a", "data": ""}, "it has to be true or false"),
+        ("/api/limit?duration_s=1", {"target": "ip:192.0.2.7", "rate": 1}, "put it into the JSON body"),
+        ("/commands/restore?dryrun=true", {}, "did you mean dry_run?"),
+        ("/commands/shed?dry_run=true", {"percentage": 100}, "no parameter 'dry_run'"),
+    ],
+)
+def test_no_other_write_ignores_a_parameter(connect: Connect, target: str, body: object, words: str) -> None:
+    with Server(admin_port=0, super_digest=digest_id(b"super:pw")) as server:
+        web = connect(server, "super")
+        web.ask("POST", "/shop")
+        tag = web.ask("GET", "/?recurse=true").tag
+        web.link.request("POST", target, json.dumps(body), {"Authorization": "digest super:pw"})
+        reply = web.reply()
+        assert reply.status == 400 and words in json.loads(reply.content)["error"]
+        assert web.ask("GET", "/?recurse=true").tag == tag
 
 
 # --- limits ---------------------------------------------------------------------------------------

@@ -50,7 +50,8 @@ async def test_a_forbidden_child_is_named_but_neither_revealed_nor_in_the_way(tm
             await live.client.create(path, b"secret")
         await live.client.set_acl("/app/a", [Acl(acls.ALL, "digest", acls.digest_id(b"secret:pw"))])
         browser = await live.browser_of("alice")
-        shown = [await browser.order(f"preview/{name}", **CLOSE, target="/b") for name in ("acl", "delete", "copy")]
+        orders = {"acl": CLOSE, "delete": {"path": "/app"}, "copy": {"path": "/app", "target": "/b"}}
+        shown = [await browser.order(f"preview/{name}", **body) for name, body in orders.items()]
         assert "secret" not in json.dumps(shown)
         assert shown[0]["omissions"] == ["/app/a: you may not change its ACL"]
         assert [each["kind"] for each in shown[1:]] == ["NoAuth", "NoAuth"]
@@ -64,8 +65,8 @@ async def test_only_a_password_that_the_user_has_entered_is_hashed(tmp_path: Pat
         stored = (*OPEN_ACL, Acl(1, "digest", "old:no hash"), Acl(1, "digest", "app:x"))
         await live.client.create("/app", acl=stored)
         entries = values.acl_value(stored)
-        for route, path in (("acl", "/app"), ("create", "/app/child")):
-            refused = await browser.order(route, path=path, acl=entries, version=0)
+        for route, body in (("acl", {"path": "/app", "version": 0}), ("create", {"path": "/app/child"})):
+            refused = await browser.order(route, acl=entries, **body)
             assert "Enter that user's password" in refused["error"]
         entries[-1]["password"] = like_a_hash = "A" * 27 + "="
         assert await browser.order("acl", path="/app", acl=entries, version=0) == {"count": 1}

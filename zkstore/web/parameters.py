@@ -1,7 +1,7 @@
 """Parses and validates the parameters and bodies of requests to the web UI and the storage API.
 
 `given` is a request's query or its JSON body, so the same rules apply to a field in both. Every function raises
-ValueError with a message that names the field.
+ValueError with a message that names the field. Flags are in `net.http.fields`, which the admin commands use too.
 """
 
 import base64
@@ -13,14 +13,13 @@ from zkstore.model import paths
 from zkstore.model.acl import Acl
 from zkstore.model.escaping import quoted
 from zkstore.model.integers import INT32_MAX, INT32_MIN, parse_int, parse_long
-from zkstore.net.http import json_text, memory
+from zkstore.net.http import fields, json_text, memory
 from zkstore.net.http.messages import Request
 from zkstore.web.change_stream import KnownStat
 from zkstore.web.values import PERMISSIONS
 
 _SURROGATE: Final = re.compile("[\ud800-\udfff]")
 _VALUE_BYTES: Final = 64  # Two characters of JSON can become a Python object of this size.
-_FLAGS: Final = {"true": True, "1": True, "false": False, "0": False, "": False}
 
 # --- a whole request ------------------------------------------------------------------------------
 
@@ -37,6 +36,14 @@ async def body(request: Request) -> dict[str, Any]:
     if not isinstance(found, dict):
         raise ValueError("the request's body has to be a JSON object")
     return found
+
+
+async def body_of_write(request: Request, known: Collection[str]) -> dict[str, Any]:
+    """Like `body`, but refuse any other field, and any parameter in the URL."""
+    given = await body(request)
+    fields.refuse_unknown(request.query, (), dict.fromkeys(known, "put it into the JSON body"))
+    fields.refuse_unknown(given, known)
+    return given
 
 
 def path_of(request: Request) -> bytes:
@@ -81,14 +88,6 @@ def integer(
 ) -> int:
     """Return an integer field within these bounds. It may be given as text, and is required without a `default`."""
     return parse_int(given.get(name, default), name, least, most)
-
-
-def flag(given: Mapping[str, Any], name: str) -> bool:
-    """Return a boolean field, which defaults to False."""
-    found = _FLAGS.get(text(given, name).lower())
-    if found is None:
-        raise ValueError(f"{name} is {quoted(given[name])}; it has to be true or false")
-    return found
 
 
 def choice(given: Mapping[str, Any], name: str, words: Collection[str], default: str = "") -> str:

@@ -21,7 +21,7 @@ from typing import Any, Final
 from zkstore.model.acl import OPEN_ACL
 from zkstore.model.escaping import MESSAGE_CHARACTERS_MAX, shorten
 from zkstore.model.public import opens
-from zkstore.net.http import json_text
+from zkstore.net.http import fields, json_text
 from zkstore.net.http.messages import Request, Response
 from zkstore.net.http.routes import Route
 from zkstore.restoring import choices, preview, rate_limits
@@ -36,30 +36,38 @@ from zkstore.web.writing.single import ANY_VERSION, ConflictError
 _PREVIEW: Final = "/api/preview/"
 _CHANGED: Final = "somebody has changed these znodes since the preview, so nothing was written"
 
+type _Endpoint = tuple[Callable[[_Call], Awaitable[Response]], tuple[str, ...]]  # its handler, and the fields it takes
+
 
 def routes(app: WebApp) -> list[Route]:
     """Return a route for each endpoint."""
-    handlers: dict[str, Callable[[_Call], Awaitable[Response]]] = {"/api/count": _Call.count}
+    endpoints: dict[str, _Endpoint] = {"/api/count": (_Call.count, ("path",))}
     with_preview = {
-        "delete": _Call.delete,
-        "acl": _Call.set_acl,
-        "copy": _Call.copy,
-        "import": _Call.import_,
-        "take-back": _Call.undo,
+        "delete": (_Call.delete, ("version", "czxid", "count")),
+        "acl": (_Call.set_acl, ("version", "czxid", "acl", "with_subtree")),
+        "copy": (_Call.copy, ("target", "moves")),
+        "import": (_Call.import_, ("file_acls",)),
+        "take-back": (_Call.undo, ("what", "at", "until")),
     }
-    for name, work in with_preview.items():
-        handlers[f"/api/{name}"] = handlers[_PREVIEW + name] = work
+    for name, (work, own_fields) in with_preview.items():
+        known = ("path", *own_fields, "mark", "first_step", *answers.FIELDS)
+        endpoints[f"/api/{name}"] = endpoints[_PREVIEW + name] = work, known
 
     async def handle(path: str, request: Request) -> Response:
+        work, known = endpoints[path]
         # An import's body is the raw file, because parsing it as one JSON string would block the server.
-        given = request.query if path.endswith("/import") else await parameters.body(request)
-        return await handlers[path](_Call(app, request, given, is_preview=path.startswith(_PREVIEW)))
+        if path.endswith("/import"):
+            given = request.query
+            fields.refuse_unknown(given, known)
+        else:
+            given = await parameters.body_of_write(request, known)
+        return await work(_Call(app, request, given, is_preview=path.startswith(_PREVIEW)))
 
     def bytes_max(path: str) -> int:
         return importing.IMPORTED_BYTES_MAX if path.endswith("/import") else app.body_bytes_max
 
     return [
-        Route("POST", path, json_handler(partial(handle, path)), bytes_max(path), changes=True) for path in handlers
+        Route("POST", path, json_handler(partial(handle, path)), bytes_max(path), changes=True) for path in endpoints
     ]
 
 
@@ -93,7 +101,7 @@ class _Call:
     async def set_acl(self) -> Response:
         async with self._writer() as writer:
             path, version = await self._seen_znode(writer)
-            with_subtree = parameters.flag(self._given, "with_subtree")
+            with_subtree = fields.flag(self._given, "with_subtree")
             if self._is_preview and not with_subtree:
                 # The user is still typing, so the ACL need not be valid yet.
                 typed = parameters.acl_of(self._given)
@@ -111,13 +119,13 @@ class _Call:
     async def copy(self) -> Response:
         async with self._writer(may_get_login=True) as writer:
             target = self._path("target")
-            action = await copying.plan(writer, self._path(), target, moves=parameters.flag(self._given, "moves"))
+            action = await copying.plan(writer, self._path(), target, moves=fields.flag(self._given, "moves"))
             return await self._show_or_execute(writer, action, path=target)
 
     async def import_(self) -> Response:
         parameters.required(self._request, "path")
         target = self._path()
-        file_acls = parameters.flag(self._given, "file_acls")
+        file_acls = fields.flag(self._given, "file_acls")
         async with self._writer(may_get_login=True) as writer:  # Only a permitted user may upload.
             action = await importing.plan(writer, await self._request.read(), target, file_acls=file_acls)
             return await self._show_or_execute(writer, action)

@@ -15,7 +15,7 @@ from zkstore.model.acl import CREATE, OPEN_ACL, Acl, has_super
 from zkstore.model.paths import parent_of
 from zkstore.model.public import opens
 from zkstore.model.record import TTL_MS_MAX, acl_of
-from zkstore.net.http import json_text, owner_link
+from zkstore.net.http import fields, json_text, owner_link
 from zkstore.net.http.messages import HttpError, Request, Response
 from zkstore.net.http.routes import Route
 from zkstore.web import differences, login_form, parameters, server_status, values
@@ -133,7 +133,7 @@ class WriteApi:
     # --- writing ----------------------------------------------------------------------------------
 
     async def _create(self, request: Request) -> Any:
-        given = await parameters.body(request)
+        given = await parameters.body_of_write(request, ("path", "data", "acl", "mode", "ttl_ms", "sequential"))
         client, user = await self._app.client(request)
         mode = parameters.choice(given, "mode", _MODES, "persistent")
         wanted = parameters.text_path(given)
@@ -148,7 +148,7 @@ class WriteApi:
             ephemeral=mode == "ephemeral",
             container=mode == "container",
             ttl_ms=parameters.integer(given, "ttl_ms", 1, TTL_MS_MAX) if mode == "ttl" else None,
-            sequential=parameters.flag(given, "sequential"),
+            sequential=fields.flag(given, "sequential"),
         )
         for _ in range(_CREATE_TRIES_MAX):
             await client.sync()  # The parent's ACL must be current too, because another server may just have closed it.
@@ -208,7 +208,7 @@ class WriteApi:
             return error.advised, error.reason
 
     async def _set(self, request: Request) -> Any:
-        given = await parameters.body(request)
+        given = await parameters.body_of_write(request, ("path", "data", "version", "czxid"))
         client, user = await self._app.client(request)
         path = parameters.text_path(given)
         data = parameters.data_of(given)

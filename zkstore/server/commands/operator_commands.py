@@ -9,7 +9,7 @@ import trio
 
 from zkstore.errors import ConnectionLossError, NoAuthError, ZkStoreError
 from zkstore.model.escaping import quoted
-from zkstore.net.http import json_text
+from zkstore.net.http import fields, json_text
 from zkstore.net.http.messages import Request
 from zkstore.server import http_audit
 from zkstore.server.http_rights import HttpRights
@@ -92,7 +92,7 @@ class Command(NamedTuple):
             if not self.operation:
                 return await self.perform(call, {})
             await rights.check_host_name()
-            response = await self._change(call, view, await request.read())
+            response = await self._change(call, view, request)
             has_failed = False
             logger.warning("%s: %s, by %s", self.name, call.subject, call.who)
             return response
@@ -100,8 +100,10 @@ class Command(NamedTuple):
             if self.operation:
                 http_audit.record(view, request, self.operation, call.user, has_failed=has_failed, target=call.subject)
 
-    async def _change(self, call: Call, view: ServerView, body: bytes) -> Fields:
+    async def _change(self, call: Call, view: ServerView, request: Request) -> Fields:
+        body = await request.read()
         try:
+            fields.refuse_unknown(request.query, (), dict.fromkeys(self.fields, "put it into the JSON body"))
             given = self._parse(body)
             if self.needs_leader and (not view.is_serving() or view.is_read_only()):
                 raise CommandError(503, "this server has no leader, so it cannot change anything")
