@@ -3,7 +3,8 @@
 import base64
 import gzip
 import json
-from collections.abc import Sequence
+import re
+from collections.abc import Callable, Collection, Sequence
 from random import Random
 from typing import Any, Final, NamedTuple
 from urllib.parse import quote, urlencode
@@ -25,7 +26,9 @@ _MOMENTS: Final = ("", "", "now", "0x100000003", "4294967301", "1s ago", "@1", "
 _RIGHT: Final[dict[str, Sequence[Any]]] = {
     **dict.fromkeys(("path", "target"), _PATHS),
     **dict.fromkeys(("at", "since", "until", "before", "after"), _MOMENTS),
-    **dict.fromkeys(("sequential", "moves", "with_subtree", "children", "values", "streaming"), (True, False)),
+    **dict.fromkeys(
+        ("sequential", "moves", "with_subtree", "children", "recurse", "values", "streaming"), (True, False)
+    ),
     **dict.fromkeys(("count", "first", "turn", "traceMask"), (0, 1, 1, 2)),
     **dict.fromkeys(("user", "password", "name", "around", "text", "id", "mark"), ("a", "b")),
     "scheme": ("digest", "digest", "sasl", "owner"),
@@ -91,16 +94,34 @@ def routes_of(service: Service) -> list[tuple[str, str]]:
     return sorted({(route.method, route.path) for route in [*routes, *factory.for_server(service).routes]})
 
 
-def request_for(random: Random, method: str, path: str) -> FuzzedRequest:
-    """A request for a route."""
+def _has_json(method: str, path: str) -> bool:
+    return method == "POST" and not path.endswith(("*", "/import"))
+
+
+def fields_taken(send: Callable[[FuzzedRequest], bytes], method: str, path: str) -> list[str] | None:
+    """Ask a write which fields it takes, because it refuses all others. Return None if the route ignores them."""
+    if method == "GET":
+        return None
+    target = path.replace("*", "/f")
+    asked = (
+        FuzzedRequest(method, target, b'{"_": 0}') if _has_json(method, path) else FuzzedRequest(method, f"{target}?_")
+    )
+    listed = re.search(r"; it takes ([\w, ]+)", send(asked).decode())
+    return None if listed is None else listed[1].split(", ")
+
+
+def request_for(random: Random, method: str, path: str, taken: Collection[str] | None) -> FuzzedRequest:
+    """A request for a route. `taken` is the result of `fields_taken`."""
     fields = {name: random.choice(values) for name, values in _RIGHT.items()}
-    has_json = method == "POST" and not path.endswith(("*", "/import"))
+    has_json = _has_json(method, path)
     for name in random.sample([*_RIGHT, "path", "path", "version", "at"], random.choice((0, 2, 4, 8))):
         fields[name] = random.choice(_LARGE if has_json and random.random() < 0.04 else _WRONG)
     fields = {name: value for name, value in fields.items() if value is not _LEFT_OUT}
     fields["percentage"] = random.choice((-1, 101, "1", None, [], 0.5))
     if path.endswith("*"):
         path = path[:-1] + quote(str(fields.get("path", "")), errors="surrogatepass")
+    if taken is not None and random.random() < 0.95:
+        fields = {name: value for name, value in fields.items() if name in taken}
     body = b""
     if method in ("POST", "PUT") and random.random() < 0.15:
         body = random.choice(_BODIES)

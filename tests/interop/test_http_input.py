@@ -267,6 +267,11 @@ def test_no_request_makes_a_server_fail(
     routes += [route for route in routes if route[0] != "GET" or route[1].startswith("/api/")] * 2
     routes.remove(("GET", "/commands/snapshot"))  # It has no input, and takes a process.
     routes.remove(("GET", "/commands/snap"))
+    asker = HttpClient(ensemble.servers[1], is_owner=True)
+    taken = {
+        route: http_fuzz.fields_taken(lambda sent: asker.send(sent).content, *route) for route in dict.fromkeys(routes)
+    }
+    assert taken["PUT", "/api/v1/storage*"] == ["version"]
     random, statuses = Random(seed), Counter[int]()
     log_bytes = sum(len(server.log_text()) for server in ensemble.servers.values())
     failures = []
@@ -277,7 +282,7 @@ def test_no_request_makes_a_server_fail(
         assert guest.order("login", scheme="digest", user="guest", password="p").status == 200
         owner.ask("POST", "/api/v1/storage/f")
         for method, path in random.sample(routes, len(routes)):
-            sent = http_fuzz.request_for(random, method, path)
+            sent = http_fuzz.request_for(random, method, path, taken[method, path])
             response = random.choice((owner, owner, guest)).send(sent)
             statuses[response.status] += 1
             if response.status >= 500 or (response.status >= 400 and len(response.content) > ERROR_BYTES_MAX):
