@@ -90,7 +90,7 @@ def adopts_old_znode(patches: Patches) -> None:
     async def create(self: ProtectedZnode, *arguments: Any) -> Any:
         for name in await retry(self._search):
             stat = await retry(partial(self._ops.exists, f"{self._parent}/{name}"))
-            if stat is not None and stat.ephemeral_owner != self._session_id:
+            if stat is not None and stat.ephemeral_owner != self._lease.session_id:
                 self.name = name
                 return stat
         return await original(self, *arguments)

@@ -222,9 +222,7 @@ class _RoundMember:
         self._ops = lease.client
         self._watches = WatchGroup(lease.client)
         prefix = f"{uuid.uuid4().hex}__of{barrier.count}__"
-        self._znode = ProtectedZnode(
-            lease.client, lease.session_id, barrier.path, prefix, b"", barrier._acl, cleanup=barrier._cleanup
-        )
+        self._znode = ProtectedZnode(lease, barrier.path, prefix, b"", barrier._acl, cleanup=barrier._cleanup)
         self._round = b""
 
     def _broken(self, reason: str) -> BarrierBrokenError:

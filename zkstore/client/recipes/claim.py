@@ -91,7 +91,7 @@ class Claim:
         self._data = data
         self._acl = acl
         self._waits = waits
-        self._znode = ProtectedZnode(lease.client, lease.session_id, path, prefix, data, acl, cleanup=cleanup)
+        self._znode = ProtectedZnode(lease, path, prefix, data, acl, cleanup=cleanup)
         self._is_wanted = True
         self._woken = anyio.Event()
         self._one_shots: dict[str, OneShotWatch] = {}  # by path; the watch on the lock's own path is a children watch
@@ -318,8 +318,5 @@ class Claim:
         except SessionLostError:
             raise
         except ZkStoreError as error:
-            error.add_note(f"{self._znode.path} blocks the lock until this session ends")
-            _log.warning(
-                "cannot release %s, which blocks the lock until this session ends: %s", self._znode.path, error
-            )
+            _log.warning("cannot release %s: %s", self._znode.path, error)
             self.error = self.error or error

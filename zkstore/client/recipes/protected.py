@@ -34,6 +34,8 @@ from zkstore.model.watches import EventType
 
 SERVER_IS_FULL: Final = "the server may be out of memory or disk space, which its log would show"
 _PAUSE_S: Final = 0.1
+_REFUSED_RELEASE_S: Final = 1.0
+"""After this long, a refused release is tried once more. An ACL may be wrong for a moment, or the program may end."""
 _WARN_AFTER_TRIES: Final = 10
 _WARN_EVERY_TRIES: Final = 600
 
@@ -82,6 +84,29 @@ async def retry[T](request: Callable[[], Awaitable[T]], *, waits_for_room: bool 
                 why = SERVER_IS_FULL if isinstance(error, SystemFailureError) else error
                 _log.warning("the server has refused a request %d times; still trying: %s", refusals, why)
             await anyio.sleep(_PAUSE_S)
+
+
+async def release[T](lease: SessionLease, path: str, delete: Callable[[], Awaitable[T]]) -> T:
+    """Call `delete`, which removes an ephemeral znode that others wait for, and must be safe to repeat.
+
+    If an ACL keeps refusing that, as after a revoke, only the session's end can free the znode. The session is left to
+    expire, and is not closed, so that the work under its other locks has time to stop.
+    """
+
+    async def try_again() -> None:
+        await anyio.sleep(_REFUSED_RELEASE_S)
+        try:
+            await delete()
+        except NoAuthError:
+            if not lease.is_over:
+                lease._session.expire(f"was given up, because it may not release {path}", may_live=False)
+
+    try:
+        return await delete()
+    except NoAuthError as error:
+        error.add_note(f"{path} cannot be released, so this client will give up its session, which frees it")
+        lease._session.spawn(try_again, is_vital=False)
+        raise
 
 
 async def in_any_session[T](
@@ -141,8 +166,7 @@ class ProtectedZnode:
 
     def __init__(
         self,
-        ops: Operations,
-        session_id: int,
+        lease: SessionLease,
         parent: str,
         prefix: str,
         data: bytes,
@@ -154,8 +178,8 @@ class ProtectedZnode:
         self.name = ""
         self.siblings: list[str] | None = None
         self.leaves_mark = False
-        self._ops = ops
-        self._session_id = session_id
+        self._lease = lease
+        self._ops = lease.client
         self._parent = parent
         self._prefix = prefix
         self._data = data
@@ -178,7 +202,7 @@ class ProtectedZnode:
             if self._lost_a_reply and is_wanted():
                 for name in await self._search():
                     stat = await self._ops.exists(child_of(self._parent, name))
-                    if stat is not None and stat.ephemeral_owner == self._session_id:
+                    if stat is not None and stat.ephemeral_owner == self._lease.session_id:
                         self.name = name
                         return stat
             if not is_wanted():
@@ -242,6 +266,9 @@ class ProtectedZnode:
 
         A delete is safe to resend, because the znode's name is never reused.
         """
+        return await release(self._lease, self.path, self._delete_all)
+
+    async def _delete_all(self) -> bool:
         was_there = await self._delete(self.name) if self.name else False
         if self._lost_a_reply:
             for name in await retry(self._search):
