@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.authority import Authority
-from zkstore.client import ConfigError, connect_blocking, dial_tcp, read_profile
+from zkstore.client import ConfigError, connect_blocking, dial_tcp, read_auth_file, read_profile
 from zkstore.client.session.tls_files import TlsFiles
 from zkstore.testing.servers import Server
 
@@ -18,6 +18,25 @@ from zkstore.testing.servers import Server
 def test_any_editors_file_gives_the_same_arguments(tmp_path: Path, encoding: str, newline: str) -> None:
     (tmp_path / "profile.toml").write_text('server = ["a", "b:1"]\nauth = "digest:ü:p"\n', encoding, newline=newline)
     assert read_profile(tmp_path) == {"servers": "a:2181,b:1", "auth": (("digest", "ü:p".encode()),), "dial": dial_tcp}
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_a_passwords_file_goes_with_a_profile_that_has_none(tmp_path: Path, encoding: str) -> None:
+    (tmp_path / "web.auth").write_text("# web\ndigest:wéb:pw\n", encoding, newline="\r\n")
+    with Server() as server:
+        (tmp_path / "profile.toml").write_text(f'server = "{server.address}"')
+        assert read_profile(tmp_path)["auth"] == ()
+        with connect_blocking(**read_profile(tmp_path), auth=read_auth_file(tmp_path / "web.auth")) as client:
+            assert ("digest", "wéb") in client.who_am_i()
+
+
+@pytest.mark.parametrize(("text", "message"), [("", "no credential"), ("hunter2", "line 1"), (None, "cannot be read")])
+def test_a_flaw_in_a_passwords_file_is_named(tmp_path: Path, text: str | None, message: str) -> None:
+    if text is not None:
+        (tmp_path / "web.auth").write_text(text)
+    with pytest.raises(ConfigError, match=message) as refusal:
+        read_auth_file(tmp_path / "web.auth")
+    assert "hunter2" not in str(refusal.value)
 
 
 @pytest.mark.parametrize(

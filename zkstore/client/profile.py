@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+from collections import defaultdict
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 lazy import tomllib
@@ -51,7 +52,7 @@ class Profile(NamedTuple):
 def read_profile(path: str | os.PathLike[str] | None = None) -> dict[str, Any]:
     """Read a profile, the file of connection settings that `zkstore init` writes for a client.
 
-    Returns a dict with the arguments `servers`, `auth` and `dial` for `connect`.
+    Returns a dict with the arguments `servers` and `dial` for `connect`, and `auth` if the profile has a password.
 
         with connect_blocking(**read_profile("client-shop")) as client:
             data, stat = client.get("/shop")
@@ -64,7 +65,11 @@ def read_profile(path: str | os.PathLike[str] | None = None) -> dict[str, Any]:
         raise ConfigError(f"no profile is named; pass its path, or set {VARIABLE}")
     profile = load(path)
     dial = TlsDialler(TlsFiles(profile.ca, profile.cert, profile.key).context) if profile.tls else dial_tcp
-    return {"servers": profile.server or profile.local_server, "auth": profile.auth, "dial": dial}
+    # A missing `auth` reads as empty, and leaves room for the caller's own.
+    arguments = defaultdict[str, Any](tuple, servers=profile.server or profile.local_server, dial=dial)
+    if profile.auth:
+        arguments["auth"] = profile.auth
+    return arguments
 
 
 def load(name: str | os.PathLike[str]) -> Profile:

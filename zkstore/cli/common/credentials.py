@@ -4,20 +4,18 @@
     ZKSTORE_AUTH           the same lines; used only if neither flag is given
     --auth digest:...      visible to every user of the machine in `ps`
 
-Everything after the first colon is the credential, including trailing spaces. Lines that begin with # are comments.
-Error messages never contain a credential.
+The lines' form is in `client.auth_file`. Error messages never contain a credential.
 """
 
 import argparse
 import os
-import re
-import stat
 import sys
-from collections.abc import Sequence
-from pathlib import Path
-from typing import Any, BinaryIO, Final
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from typing import Any, Final
 
 from zkstore.cli.common import terminal
+from zkstore.client import auth_file
 from zkstore.common import decoding
 from zkstore.errors import AuthRequiredError, ConfigError, NoAuthError
 
@@ -25,10 +23,6 @@ VARIABLE: Final = "ZKSTORE_AUTH"
 
 JAVA_OPTIONS: Final = ("CLIENT_JVMFLAGS", "JVMFLAGS")
 """The environment variables from which zkCli.sh takes JVM options, including its login and key stores."""
-
-_FORM: Final = "SCHEME:CREDENTIAL, as digest:user:password is"
-_LINE: Final = re.compile(r"([\w.+-]+):(.*)", re.DOTALL)  # "digest:bob:secret" gives "digest" and "bob:secret".
-_BYTES_MAX: Final = 1 << 20
 
 
 def explain(error: Exception) -> str:
@@ -87,10 +81,12 @@ def add_argument(parser: argparse._ActionsContainer) -> None:
 
 def from_variable() -> Identities:
     """Return the credentials in the variable. Raises ConfigError."""
-    try:
-        return _from_flag(_Variable(os.environ.get(VARIABLE, "")))
-    except argparse.ArgumentTypeError as error:
-        raise ConfigError(str(error)) from None
+    lines = decoding.lines(os.environ.get(VARIABLE, ""))
+    return Identities(auth_file.from_lines(lines, VARIABLE, warn), is_from_flag=False)
+
+
+def warn(message: str) -> None:
+    terminal.print_error(f"warning: {message}")
 
 
 class _Variable(str):
@@ -112,66 +108,31 @@ class _AppendIdentities(argparse.Action):
 
 
 def _from_flag(text: str) -> Identities:
-    """Parse the value of --auth or of the variable. Raises ArgumentTypeError, as do the functions below."""
+    """Parse the value of --auth or of the variable. Raises ArgumentTypeError."""
     if isinstance(text, _Variable):
-        return Identities(_read(decoding.lines(text), VARIABLE), is_from_flag=False)
+        with _as_wrong_usage():
+            return from_variable()
     scheme, colon, rest = text.partition(":")
     if not (scheme and colon):
-        raise argparse.ArgumentTypeError(f"the value is not {_FORM}")
+        raise argparse.ArgumentTypeError(f"the value is not {auth_file.FORM}")
     return Identities([(scheme, rest.encode("utf-8", "surrogateescape"))])
 
 
 def _from_file(name: str) -> Identities:
-    if name == "-":
-        if sys.stdin.isatty():
-            raise argparse.ArgumentTypeError(
-                "standard input is a terminal, which would show the password; use a pipe or a file"
-            )
-        identities = Identities(_from_stream(sys.stdin.buffer, "standard input"))
-        identities.has_read_input = True
-        return identities
-    try:
-        with Path(name).open("rb") as file:
-            identities = Identities(_from_stream(file, name))
-            identities.has_read_input = name in STDIN_NAMES and not file.isatty()
-            return identities
-    except OSError as error:
-        raise argparse.ArgumentTypeError(f"{name}: cannot be read ({error.strerror})") from None
+    with _as_wrong_usage():
+        if name != "-":
+            identities = Identities(auth_file.from_path(name, warn))
+        elif sys.stdin.isatty():
+            raise ConfigError("standard input is a terminal, which would show the password; use a pipe or a file")
+        else:
+            identities = Identities(auth_file.from_stream(sys.stdin.buffer, "standard input", warn))
+    identities.has_read_input = name == "-" or (name in STDIN_NAMES and not os.isatty(0))
+    return identities
 
 
-def _from_stream(file: BinaryIO, name: str) -> list[tuple[str, bytes]]:
-    content = file.read(_BYTES_MAX + 1)
-    if len(content) > _BYTES_MAX:
-        raise argparse.ArgumentTypeError(f"{name}: too long for a file of credentials; each line is {_FORM}")
+@contextmanager
+def _as_wrong_usage() -> Iterator[None]:
     try:
-        identities = _read(decoding.lines(decoding.decode(content, name)), name)
+        yield
     except ConfigError as error:
         raise argparse.ArgumentTypeError(str(error)) from None
-    if not identities:
-        raise argparse.ArgumentTypeError(f"{name}: there is no credential in it; give lines of {_FORM}")
-    warn_if_readable_by_others(os.fstat(file.fileno()), name)
-    return identities
-
-
-def _read(lines: Sequence[str], name: str) -> list[tuple[str, bytes]]:
-    identities = []
-    for number, line in enumerate(lines, 1):
-        text = line.lstrip(" \t\ufeff")  # Concatenated files can have a byte-order mark on any line.
-        if not text or text.startswith("#"):
-            continue
-        if not decoding.is_valid(text):
-            raise argparse.ArgumentTypeError(f"{name}, line {number}: this is not UTF-8; save the file as UTF-8 text")
-        match = _LINE.fullmatch(text)
-        if match is None:
-            raise argparse.ArgumentTypeError(f"{name}, line {number}: this is not {_FORM}")
-        if text.endswith((" ", "\t")):
-            terminal.print_error(f"warning: {name}, line {number} ends with whitespace, which is part of the password")
-        scheme, credential = match.groups()
-        identities.append((scheme, credential.encode()))
-    return identities
-
-
-def warn_if_readable_by_others(status: os.stat_result, name: str) -> None:
-    """Warn if other users may read a file that holds a password."""
-    if stat.S_ISREG(status.st_mode) and status.st_mode & (stat.S_IRGRP | stat.S_IROTH):
-        terminal.print_error(f"warning: {name} can be read by other users; run chmod 600 on it")

@@ -16,7 +16,7 @@ from typing import Final
 
 from zkstore.cli.common import credentials, tls_flags
 from zkstore.cli.common.parsing import Parser
-from zkstore.client import connect_string
+from zkstore.client import auth_file, connect_string
 from zkstore.client import profile as profiles
 from zkstore.client.chroot import Chroot
 from zkstore.client.profile import Profile
@@ -212,7 +212,7 @@ def _fill_in_login(options: argparse.Namespace, profile: Profile) -> None:
         return
     options.auth = credentials.Identities(profile.auth, is_from_flag=False)
     if profile.auth:
-        credentials.warn_if_readable_by_others(profile.path.stat(), str(profile.path))
+        auth_file.warn_if_readable_by_others(profile.path.stat(), str(profile.path), credentials.warn)
         if profile.tls and "http://" in (options.server or "").lower():
             raise ConfigError(f"http:// would send the password of {profile.path} in the clear; write https://")
 
