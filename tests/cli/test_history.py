@@ -1,6 +1,7 @@
 """`zkstore history` and a team's `zkstore undo`, on a secured server and from a client's folder."""
 
 import json
+import re
 import shlex
 import socket
 from collections.abc import Iterator
@@ -95,11 +96,12 @@ def everything(capsys: Captured) -> str:
     return "".join(capsys.readouterr())
 
 
-@pytest.mark.parametrize("who", ["certificate", "sasl", "super", "owner"])
+@pytest.mark.parametrize("who", ["certificate", "sasl", "password", "super", "owner"])
 def test_a_mistake_is_seen_and_undone(shop: Shop, top: str, capsys: Captured, who: str) -> None:
     login = {
         "certificate": shop.dev,
         "sasl": [*shop.tls, "--auth", "sasl:bob:pw"],
+        "password": [*shop.tls, "--auth", "digest:web:pw"],
         "super": ["--server", shop.server.address, *SUPER],
         "owner": ["--server", shop.server.address],
     }[who]
@@ -124,6 +126,54 @@ def test_a_member_and_super_get_the_same_versions(shop: Shop, top: str, capsys: 
         assert capsys.readouterr() == shown
     assert "+the end" in shown.out
     assert "by x509:" in shown.out
+
+
+@pytest.mark.parametrize("flags", ["", "--json", "--apply", "--apply --json"])
+@pytest.mark.parametrize(
+    "selection", ["", "--since {since}", "--since {since} --keep-acls", "--since {since} --old-acls"]
+)
+def test_a_member_and_super_get_the_same_undo(shop: Shop, capsys: Captured, selection: str, flags: str) -> None:
+    def undo(login: list[str]) -> tuple[int, str, list[str], list[bytes | None]]:
+        top = f"/same{next(_numbers)}"
+        values = {"": b"", "/binary": b"\xff\x00", "/lines": b"a\nb\n", "/null": None}
+        for name, value in values.items():
+            since = shop.root.create_with_stat(top + name, value, acl=TEAM)[1].czxid
+        shop.root.create(f"{top}/lock", acl=TEAM, ephemeral=True)
+        if "acls" in selection:
+            shop.root.set_acl(f"{top}/null", TEAM + CLOSED)
+        writes = shop.root.transaction().create(f"{top}/new", b"x", acl=TEAM).set(f"{top}/null", b"1")
+        writes.set(f"{top}/binary", b"\xfe").set(f"{top}/lines", b"a\nc\n").commit()
+        code = main(["undo", top, *selection.format(since=hex(since)).split(), *flags.split(), *login])
+        # The commands name the login, and only super's undo can be resumed.
+        out, err = (re.sub(rf"{top}|0x\w{{1,3}}\b|zkstore undo --.*", "", each) for each in capsys.readouterr())
+        said = [line for line in err.splitlines() if "if this does not finish" not in line]
+        return code, out, said, [shop.value(top + name) for name in values]
+
+    of_member = undo(shop.dev)
+    assert of_member == undo([*shop.tls, *SUPER])
+    assert of_member[0] == 0 and "/lines" in of_member[1]
+    assert ("+c" in of_member[1] or "-c" in of_member[1]) == (flags != "--apply")
+
+
+def test_a_members_large_undo_lists_the_first_writes_and_makes_all(shop: Shop, top: str, capsys: Captured) -> None:
+    since = shop.root.exists(f"{top}/threads").mzxid
+    for number in range(10):
+        shop.root.create(f"{top}/{number}", bytes(1_000_000), acl=TEAM)
+    assert main(["undo", top, "--since", hex(since), "--apply", *shop.dev]) == 0
+    assert "and 2 more writes\n" in capsys.readouterr().out
+    assert shop.root.children(top) == ["threads"]
+
+
+def test_a_members_undo_of_a_wrong_acl_fails_until_it_has_closed_the_znode(
+    shop: Shop, top: str, capsys: Captured
+) -> None:
+    path = f"{top}/threads"
+    shop.root.set_acl(path, TEAM + READ_ACL)
+    assert main(["undo", path, "--apply", *shop.dev]) == 1
+    assert "nothing to do" not in capsys.readouterr().out
+    assert main(["undo", path, "--old-acls", *shop.dev]) == 0
+    assert main(printed_command(capsys)) == 0
+    assert tuple(shop.root.get_acl(path)[0]) == TEAM
 
 
 def test_a_value_from_a_time_when_the_znode_was_closed_stays_hidden(shop: Shop, top: str, capsys: Captured) -> None:
@@ -210,12 +260,13 @@ def test_a_leaver_gets_his_entry_back_only_with_old_acls(shop: Shop, top: str, c
     since = shop.root.set(path, b"good").mzxid
     shop.root.set(path, b"bad")
     shop.root.set_acl(path, TEAM)
-    assert main(["undo", path, "--apply", *shop.dev]) == 0
-    assert "--old-acls would take that back, and any revoke too" in capsys.readouterr().err
-    assert main(["undo", path, "--since", hex(since), "--apply", "--json", *shop.dev]) == 0
-    assert json.loads(capsys.readouterr().out)["steps"] == [
-        {"do": "set", "path": path, "difference": ["- bad", "+ good"]}
-    ]
+    assert main(["undo", path, "--apply", *shop.dev]) == 1
+    assert "preview with --old-acls, which may admit a leaver again" in capsys.readouterr().err
+    assert main(["undo", path, "--since", hex(since), "--apply", "--json", *shop.dev]) == 1
+    result = json.loads(capsys.readouterr().out)
+    assert [step["difference"] for step in result["steps"]] == [["- bad", "+ good"]]
+    assert [each["path"] for each in result["omissions"]] == [path]
+    assert main(["undo", path, "--since", hex(since), "--keep-acls", "--apply", *shop.dev]) == 0
     assert (shop.value(path), tuple(shop.root.get_acl(path)[0])) == (b"good", TEAM)
 
     # The znode is public now, so its closed value must not come back alone. Nor must the old ACL come back unasked.

@@ -1,5 +1,6 @@
 """What the user must decide before the first write, because either answer has a cost. This module does no I/O."""
 
+from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from zkstore.errors import StorageError
@@ -52,5 +53,10 @@ def questions(plan: Plan, allowance: Allowance, spelling: Spelling) -> list[str]
 
 def require_answers(plan: Plan, allowance: Allowance, spelling: Spelling) -> None:
     """Raise UndecidedError if a question is open."""
-    if found := questions(plan, allowance, spelling):
+    refuse_questions(questions(plan, allowance, spelling))
+
+
+def refuse_questions(found: Sequence[str]) -> None:
+    """Raise UndecidedError if there are any."""
+    if found:
         raise UndecidedError(f"nothing was written, because {'. Also, '.join(found)}")

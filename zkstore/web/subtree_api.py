@@ -9,6 +9,8 @@ A preview has only some `steps`. `first_step` asks for those from that index on.
 The preview of one znode's ACL has only `stay_open`: how many znodes below it the public could still read or write; and
 `new_stay_open`: whether the same goes for those that programs will create with the open ACL.
 
+With `record`, an undo replies with the records that `zkstore undo` prints: `history.undo_preview`'s, and its `Outcome`.
+
 A preview may have `openings` or `far_counters`. The writes then need an answer; see `writing.answers`.
 """
 
@@ -47,7 +49,7 @@ def routes(app: WebApp) -> list[Route]:
         "acl": (_Call.set_acl, ("version", "czxid", "acl", "with_subtree")),
         "copy": (_Call.copy, ("target", "moves")),
         "import": (_Call.import_, ("file_acls",)),
-        "take-back": (_Call.undo, ("what", "at", "until")),
+        "take-back": (_Call.undo, ("what", "at", "until", "record")),
     }
     for name, (work, own_fields) in with_preview.items():
         known = ("path", *own_fields, "mark", "first_step", *answers.FIELDS)
@@ -80,6 +82,7 @@ class _Call:
         self._given = given
         self._is_preview = is_preview
         self._mark = parameters.text(given, "mark")
+        self._wants_record = fields.flag(given, "record")
         self._headers: Mapping[str, str] = {}
 
     async def count(self) -> Response:
@@ -138,6 +141,9 @@ class _Call:
             action = await report_thread.run(
                 undo_review.action, undo, writer.tree, writer.access, writer.bytes_max, writer.answers
             )
+            if self._is_preview and self._wants_record:
+                action = await self._with_cautions(writer, action)
+                return await report_thread.run(lambda: self._reply(undo_review.record(undo, action, writer)))
             if self._is_preview:
                 return await self._show(writer, action, await report_thread.run(undo_review.scope, undo, action.plan))
             return await self._show_or_execute(writer, action, if_stale=undo_review.ADVICE)
@@ -178,10 +184,14 @@ class _Call:
         await single.require_same_znode(writer.client, path, parameters.czxid_of(self._given))
         return path, version
 
+    async def _with_cautions(self, writer: Writer, action: Action) -> Action:
+        if writer.access.is_super:  # No rate limit applies to the super user over HTTP.
+            return action
+        return action._replace(plan=await rate_limits.with_cautions(writer.client, action.plan))
+
     async def _show(self, writer: Writer, action: Action, fields: dict[str, Any]) -> Response:
         """Reply with the preview and `fields`."""
-        if not writer.access.is_super:  # No rate limit applies to the super user over HTTP.
-            action = action._replace(plan=await rate_limits.with_cautions(writer.client, action.plan))
+        action = await self._with_cautions(writer, action)
         first_step = parameters.integer(self._given, "first_step", default=0)
         shown = await report_thread.run(previews.value, action, writer.bytes_max, writer.answers.allowance, first_step)
         return await report_thread.run(self._reply, shown | fields)
@@ -212,6 +222,8 @@ class _Call:
             outcome = await action.execute(writer.client)
         except choices.UndecidedError as error:
             raise ConflictError(str(error)) from error
+        if self._wants_record:
+            return await report_thread.run(self._reply, {"record": outcome})
         value: dict[str, Any] = {"count": outcome.written, **fields}
         # Without a mark the caller has seen no preview, so the reply carries the preview's warnings.
         unseen = [] if self._mark else [*ephemerals, *action.cautions]

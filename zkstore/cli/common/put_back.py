@@ -5,12 +5,10 @@ import sys
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from zkstore.cli.common import terminal
 from zkstore.history import deletions, floods
 from zkstore.history.deleted_records import DeletedRecords
 from zkstore.history.deletions import Deletion, Selection
 from zkstore.model import zxid as zxids
-from zkstore.model.escaping import escape_line
 from zkstore.model.paths import text_of
 from zkstore.offline.inspection import time_parsing
 from zkstore.offline.inspection.source_info import ZxidRange
@@ -52,15 +50,15 @@ def selection_words(selection: Selection) -> list[str]:
     return ["--deleted", range_text(selection), "--subtree", text_of(selection.path)]
 
 
-def print_subtrees(command: str, deleted: DeletedRecords) -> None:
-    """Name on stderr the subtrees that a deletion holds. Call this before the first write."""
-    subtrees = deletions.subtrees_of(deleted.znodes)
-    if not subtrees:  # Only ephemerals were deleted.
-        return
+def subtrees_of(deleted: DeletedRecords | None) -> list[str]:
+    """Return a sentence that names the subtrees of a deletion, unless only ephemerals were deleted."""
+    subtrees = {} if deleted is None else deletions.subtrees_of(deleted.znodes)
+    if not subtrees:
+        return []
     named = deletions.subtrees_text(subtrees, NAMED_ON_TERMINAL_MAX if sys.stderr.isatty() else NAMED_MAX)
     if len(subtrees) > 1:
         named = f"{len(subtrees):,} subtrees, of which --subtree can choose one: {named}"
-    terminal.print_error(f"zkstore {command}: this deletion holds {escape_line(named)}")
+    return [f"this deletion holds {named}"]
 
 
 def warnings_of(missing: Sequence[Deletion], zxid: int, verb: str, command: Callable[[list[str]], str]) -> list[str]:

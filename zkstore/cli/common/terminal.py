@@ -8,7 +8,7 @@ import io
 import json
 import os
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import IO, Any, Final
 lazy import logging
@@ -145,9 +145,9 @@ def on_a_line(text: str, stream: IO[str] | None = None) -> str:
     return escaping.escape_line(text) if (stream or sys.stdout).isatty() else text
 
 
-def print_warnings(command: str, messages: list[str]) -> None:
+def print_warnings(command: str, messages: Sequence[str]) -> None:
     """Print the first few of a command's warnings on stderr."""
-    shown = messages[:20]
+    shown = list(messages[:20])
     if len(messages) > len(shown):
         shown.append(f"and {len(messages) - len(shown):,} more")
     for message in shown:
