@@ -29,54 +29,54 @@ until zkstore status --profile ensemble/client-super | grep '3 of 3 voters'; do 
 ```
 """
 
-JAVA = rf"""
+OTHER_CLIENTS = rf"""
 ```sh
 jars=/usr/share/java
-printf 'addauth %s\nget /shop/threads\nquit\n' "$(sed 's/:/ /' web.auth)" |
-    CLIENT_JVMFLAGS="-cp $jars/zookeeper.jar:$jars/netty-codec.jar:$jars/netty-resolver.jar" \
-    {ZK_CLI} -server zk1:2281 -client-configuration ensemble/client-apps/java.properties | grep -x 4
+CLIENT_JVMFLAGS="-cp $jars/zookeeper.jar:$jars/netty-codec.jar:$jars/netty-resolver.jar" \
+    {ZK_CLI} -server zk1:2281 -client-configuration ensemble/client-api/java.properties get /shop/config/threads |
+    grep -x 4
+zkstore access role:shop-apps --revoke x509:CN=api | grep 'x509:CN=api is in use by at least 1 session'
 ```
-"""
+```python
+import json
+from pathlib import Path
 
-TRIAL = """
-```sh
-zkstore put /shop/conf ""  # exits with 1: it is beside a secret
-mkdir config && echo 1 > config/size
-zkstore push config /shop/conf --apply --acl role:shop:cdrwa,role:shop-apps:r
-zkstore follow /shop/conf copy --report /shop/hosts --profile ensemble/client-dev -- grep '^[0-9]' copy/size &
-follower=$!
-echo many > config/size
-zkstore push config /shop/conf --apply --report /shop/hosts --wait 1  # exits with 1
-echo 2 > config/size && zkstore push config /shop/conf --apply --report /shop/hosts --wait 1
-grep -x 2 copy/size
-kill $follower
-wait $follower || true
+from kazoo.client import KazooClient
+
+client = KazooClient(**json.loads(Path("ensemble/client-api/kazoo.json").read_text()))
+client.start()
+assert client.get("/shop/secrets/payment-key")[0] == b"key-1"
+client.stop()
 ```
 """
 
 AFTERWARDS = r"""
 ```sh
-url=https://zk1:8080/api/v1/storage/shop/threads
-ask() { curl -fsS --cacert ensemble/client-apps/browser.pem -u "$(cut -d: -f2- web-2.auth)" "$@"; }
-etag=$(ask -o value -w '%header{etag}' $url)
-ask -H "If-None-Match: $etag" "$url?wait=30s" > waited &
-zkstore put /shop/threads 8
-wait $!
-grep -x 8 waited
-zkstore get /shop/threads --profile ensemble/client-dev  # exits with 1
-zkstore get /shop/threads --profile ensemble/client-apps --auth-file web.auth  # exits with 1
-zkstore get /shop/payment-key --profile ensemble/client-apps --auth-file web-2.auth  # exits with 1
+status() { curl -s -o /dev/null -w '%{http_code}' --cacert ensemble/browser.pem -u "$(cut -d: -f2- $1)" "$url$2"; }
+url=https://zk1:8080/api/v1/storage
+zkstore get /shop/config/threads | grep -x 4
+zkstore put /shop/config/threads 8
+until grep -x 8 live/threads; do sleep 0.1; done
+until grep '{"/shop/config/threads":"8"}' node.log; do sleep 0.1; done
+until curl -fs -X POST 127.0.0.1:8000/order | grep '"threads":8'; do sleep 0.1; done
+zkstore put /shop/secrets/next-key key-3
+zkstore get /shop/secrets/next-key --profile ensemble/client-api  # exits with 1
+zkstore get /shop/secrets/payment-key --profile ensemble/client-host1  # exits with 1
+zkstore get /shop/config/threads --profile ensemble/client-dev  # exits with 1
+[ $(status web.auth /shop/secrets/payment-key) = 403 ]
+for login in first-web.auth dev.auth; do status $login /shop/config/threads | grep -x '40[13]'; done
 ```
 """
 
 
 @pytest.mark.heavy
 @pytest.mark.interop
-def test_a_team_lives_by_its_page_with_curl_kazoo_java_and_a_trial(tmp_path):
+def test_a_team_lives_by_its_page_with_fastapi_node_and_a_follower(tmp_path):
     require("ip", ZK_CLI)
     before, heading, after = manual.page("teams").partition("## Remove a leaver")
-    examples = re.findall(r"(?s)```(?:bash|py)\n.*?```\n", manual.page("grants"))
-    assert heading and len(examples) == 2
-    programs = "".join(f"{example}```text\n4\n```\n" for example in examples)
-    page = SERVICE + before + programs + JAVA + TRIAL + after + AFTERWARDS
+    (node_program,) = re.findall(r"(?s)```js\n.*?```\n", manual.page("http"))
+    (curl,) = re.findall(r"(?s)```bash\n.*?```\n", manual.page("grants"))
+    assert heading
+    between = f"{curl}```text\n4\n```\n{OTHER_CLIENTS}```sh\ncp web.auth first-web.auth\n```\n"
+    page = SERVICE + node_program + before + between + after + AFTERWARDS
     documented.run(page.replace("```bash\n", "```sh\n").replace("```py\n", "```python\n"), tmp_path)

@@ -36,7 +36,7 @@ def add_port(parser: parsing.Parser) -> None:
         "--admin-port",
         metavar="PORT",
         type=parsing.positive,
-        help=f"the servers' HTTP port, which all but super need (default: the profile's, or {DEFAULT_PORT})",
+        help=f"the servers' HTTP port (default: the profile's, or {DEFAULT_PORT})",
     )
     parser.set_defaults(timeout_ms=5_000)
 

@@ -1,4 +1,4 @@
-"""Takes `history` and `undo` from the client port to a server's HTTP port, if the user is not super."""
+"""Takes a command from the client port to a server's HTTP port, with the user's own login."""
 
 import argparse
 from collections.abc import Callable
@@ -19,7 +19,7 @@ def read[T](options: argparse.Namespace, path: str, work: Callable[[WebServer], 
         async with client_of(options.server, options) as client:
             return await web_history.contact(client, path)
 
-    # A request carries one login, and of the passwords only SASL's gives the right to history.
+    # A request carries one login, and SASL's always gives the right to history.
     logins = sorted(options.auth, key=lambda login: login[0] != "sasl")
     http = admin_options.client(argparse.Namespace(**vars(options) | {"auth": logins}))
     servers = connect_string.parse(options.server).addresses

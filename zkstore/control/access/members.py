@@ -20,7 +20,7 @@ _HISTORY: Final = (
     "a member can also read earlier values in history, from before it joined; super can erase them with"
     " `zkstore forget`"
 )
-_LEAVER: Final = "a leaver keeps its sessions, locks and reports, and cannot release them. So stop its programs first"
+_LEAVER: Final = "a program with this login keeps its locks and reports until its session ends. So stop it first"
 _FIRST_ROLE: Final = (
     "older releases and Apache ZooKeeper have no roles. Before you go back to one, grant each member by name, and"
     " revoke the role"

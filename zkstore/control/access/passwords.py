@@ -20,8 +20,8 @@ from zkstore.storage import durable_files
 
 _PASSWORD_BYTES: Final = 16
 _OVER_HTTPS: Final = (
-    "over HTTPS, the password needs no certificate, and also opens what world:anyone may use."
-    " `zkstore init --revoke` does not end it"
+    "this password is for HTTPS and the web UI, where it also opens what world:anyone may use. Where the client port"
+    " needs a certificate, add a program's own certificate to the role instead; never let programs share one"
 )
 
 type Add = Callable[[Identity, bool], Awaitable[Outcome]]
