@@ -91,14 +91,14 @@ async def test_auth_is_not_used_if_it_would_add_a_second_login(client):
         await acl_of_value(client, "/shop")
 
 
-@pytest.mark.parametrize("acl", [OWN, OTHER])
-async def test_a_sibling_or_a_deleted_znode_that_lacks_a_reader_needs_a_choice(client, acl):
+@pytest.mark.parametrize("acl", [OWN, OTHER, OWN + READ_ACL])
+async def test_a_sibling_or_a_deleted_znode_that_is_more_protected_needs_a_choice(client, acl):
     await client.create("/shop")
     await client.create("/shop/new")
     await client.create("/shop/.env", acl=acl)
     assert await acl_of_value(client, "/shop/new") == OPEN_ACL
     for parent, deleted in (("/shop", []), ("/shop/new", ["/shop/.env"])):
-        with pytest.raises(AclNeededError, match=r"/shop/\.env is closed to somebody"):
+        with pytest.raises(AclNeededError, match=r"/shop/\.env is more protected"):
             await acl_of_value(client, parent, deleted=deleted)
 
 
@@ -107,7 +107,7 @@ async def test_the_last_of_many_siblings_counts_too(client):
     for number in range(250):
         transaction.create(f"/shop/{number}")
     await transaction.create("/shop/last", acl=OWN).commit()
-    with pytest.raises(AclNeededError, match="/shop/last is closed to somebody"):
+    with pytest.raises(AclNeededError, match="/shop/last is more protected"):
         await acl_of_value(client, "/shop")
 
 
@@ -122,7 +122,7 @@ async def test_siblings_at_the_top_of_a_chroot_count(live, client):
     await client.create("/team")
     await client.create("/team/closed", acl=OWN)
     async with connect(f"127.0.0.1:{live.port}/team") as chrooted:
-        with pytest.raises(AclNeededError, match="/closed is closed to somebody"):
+        with pytest.raises(AclNeededError, match="/closed is more protected"):
             await acl_of_value(chrooted, "/")
 
 
@@ -155,7 +155,7 @@ async def test_the_server_compares_many_siblings_in_one_request(live, client, ac
 
 
 @pytest.mark.parametrize("acl", [OWN + NETWORK + OTHER, OWN + READ_ACL, (*OWN, Acl(READ | CREATE, "ip", "10.0.0.0/8"))])
-async def test_a_sibling_that_admits_all_readers_of_the_parent_needs_no_choice(client, acl):
+async def test_a_sibling_that_admits_all_users_of_the_parent_needs_no_choice(client, acl):
     await client.create("/shop", acl=OWN + NETWORK)
     await client.create("/shop/shared", acl=acl)
     assert await acl_of_value(client, "/shop") == OWN + NETWORK
@@ -164,7 +164,7 @@ async def test_a_sibling_that_admits_all_readers_of_the_parent_needs_no_choice(c
 async def test_another_password_of_the_same_user_is_another_reader(client):
     await client.create("/shop", acl=OWN + digest_acl("web", "old", "r"))
     await client.create("/shop/key", acl=OWN + digest_acl("web", "new", "r"))
-    with pytest.raises(AclNeededError, match="/shop/key is closed to somebody"):
+    with pytest.raises(AclNeededError, match="/shop/key is more protected"):
         await acl_of_value(client, "/shop")
 
 
@@ -172,7 +172,7 @@ async def test_another_password_of_the_same_user_is_another_reader(client):
 async def test_one_odd_sibling_among_many_is_named(client, odd):
     await create_many(client, "/shop", OWN)
     await client.set_acl("/shop/1100", odd)
-    with pytest.raises(AclNeededError, match="/shop/1100 is closed to somebody who may read /shop"):
+    with pytest.raises(AclNeededError, match="/shop/1100 is more protected than /shop"):
         await acl_of_value(client, "/shop")
 
 
@@ -189,5 +189,5 @@ async def test_a_server_without_the_comparison_is_asked_for_each_sibling(client,
     await create_many(client, "/shop", OWN)
     assert await acl_of_value(client, "/shop") == OWN
     await client.set_acl("/shop/7", OTHER)
-    with pytest.raises(AclNeededError, match="/shop/7 is closed to somebody"):
+    with pytest.raises(AclNeededError, match="/shop/7 is more protected"):
         await acl_of_value(client, "/shop")
