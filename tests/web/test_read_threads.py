@@ -8,6 +8,7 @@ import trio
 from trio.testing import wait_all_tasks_blocked
 
 from tests.waiting import DEADLINE_S
+from zkstore.net.http.messages import HttpError
 from zkstore.web.read_threads import ReadThreads
 
 
@@ -22,9 +23,11 @@ async def test_many_reads_of_one_caller_hold_up_no_read_in_memory_and_others_onl
         order.append(caller)
 
     async with trio.open_nursery() as nursery:
-        for caller in [*["ann"] * 8, "bob"]:
+        for caller in [*["ann"] * 33, "bob"]:
             nursery.start_soon(threads.in_files, caller, partial(read, caller))
             await wait_all_tasks_blocked()
         await threads.in_memory(partial(order.append, "present"))
+        with pytest.raises(HttpError, match="32 reads of history waiting"):
+            await threads.in_files("ann", partial(read, "ann"))
         may_end.set()
-    assert order == ["present", "ann", "bob", *["ann"] * 7]
+    assert order == ["present", "ann", "bob", *["ann"] * 32]
