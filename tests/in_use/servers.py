@@ -1,11 +1,14 @@
 """The servers of an ensemble in use: one in this process for quick tests, or three processes."""
 
 import socket
-from collections.abc import Iterator, Mapping
-from contextlib import ExitStack, contextmanager
+from collections.abc import Awaitable, Callable, Iterator, Mapping
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import NamedTuple
 from unittest import mock
+
+import trio
+from trio.abc import Stream
 
 from tests.interop.processes import ENVIRONMENT, fork_server
 from tests.waiting import wait_until
@@ -13,7 +16,7 @@ from tools.harness.in_use.stepping import Stepper
 from tools.harness.servers.ensemble import RealEnsemble, ServerNetwork
 from zkstore.common.clock import wall_ms
 from zkstore.control import super_requests
-from zkstore.net.clients.client_port import ClientPort
+from zkstore.net.clients.inner_connections import InnerCaller, InnerConnections
 from zkstore.server.host import forgetting
 from zkstore.testing.ports import free_ports
 from zkstore.testing.servers import Server
@@ -47,14 +50,36 @@ class OneServer:
 
     def step_inner_sessions(self, stepper: Stepper) -> None:
         """Lead the sessions of the web UI and of the admin commands through the stepper."""
-        adopt = ClientPort.adopt
+        open_directly = InnerConnections.dialler
 
-        def adopt_through_stepper(port: ClientPort, client: socket.socket, *caller: object) -> None:
-            near_end, far_end = socket.socketpair()
-            stepper.relay(client, near_end)
-            adopt(port, far_end, *caller)
+        def dialler(connections: InnerConnections, caller: InnerCaller) -> Callable[[object], Awaitable[Stream]]:
+            async def dial(address: object) -> Stream:
+                inner = await open_directly(connections, caller)(address)
+                client_end, before_stepper = socket.socketpair()
+                after_stepper, server_end = socket.socketpair()
+                stepper.relay(before_stepper, after_stepper)
+                trio.lowlevel.spawn_system_task(_join, inner, _stream_of(server_end))
+                return _stream_of(client_end)
 
-        self._resources.enter_context(mock.patch.object(ClientPort, "adopt", adopt_through_stepper))
+            return dial
+
+        self._resources.enter_context(mock.patch.object(InnerConnections, "dialler", dialler))
+
+
+def _stream_of(connected: socket.socket) -> Stream:
+    return trio.SocketStream(trio.socket.from_stdlib_socket(connected))
+
+
+async def _join(one: Stream, other: Stream) -> None:
+    async def copy(source: Stream, sink: Stream) -> None:
+        with suppress(trio.BrokenResourceError):
+            async for data in source:
+                await sink.send_all(data)
+        nursery.cancel_scope.cancel()
+
+    async with one, other, trio.open_nursery() as nursery:
+        nursery.start_soon(copy, one, other)
+        nursery.start_soon(copy, other, one)
 
 
 class _NetworkWithClientAddresses(ServerNetwork):

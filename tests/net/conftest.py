@@ -13,6 +13,7 @@ from trio.testing import MockClock
 from tests.net.peers.ensemble import Ensemble, Server, ensemble_of
 from tools.harness.raw_client import Reply, connect_request, create
 from tools.harness.turns import SteppingClock
+from zkstore import limits
 from zkstore.consensus.effects import Append
 from zkstore.model.tree import Tree
 from zkstore.net.clients.client_port import ClientPort
@@ -94,6 +95,10 @@ class World:
     def _store(self) -> None:
         while self._unstored:
             self._member.on_disk_done(self._unstored.pop(0))
+
+    def adopt(self, connected: socket.socket, number: int) -> None:
+        """Serve one end of a socket pair, as if it had been accepted."""
+        self.port._open(connected, "10.0.0.1", number, Encryption.NONE, limits.CONNECTION_BYTES)
 
     def finish_disk(self) -> None:
         """Report the pending segments as durable."""

@@ -31,7 +31,7 @@ class ApiCaller:
         self._address = address
         self.cookie = ""
         self.headers: dict[str, str] = {}
-        near = Locality.OWNER if opened.sessions is None else Locality.LOCAL  # Files are for their owner alone.
+        near = Locality.OWNER if opened.app.live is None else Locality.LOCAL  # Files are for their owner alone.
         self.locality = near if address == "127.0.0.1" else Locality.UNTRUSTED
 
     async def ask(self, question: str, /, **query: Any) -> Any:
@@ -120,8 +120,9 @@ async def live_web_ui(directory: Path, **settings: Any) -> AsyncIterator[LiveWeb
         service.replica.words.update(word_handlers(config, service.view))
         service.view.reporters |= REPORTERS
         opened = factory.for_server(service)
-        assert opened.sessions is not None
-        await nursery.start(opened.sessions.run)
+        assert opened.app.live is not None
+        await nursery.start(opened.app.live.sessions.run)
+        nursery.start_soon(opened.app.live.storage_sessions.run)
         port = service.address[1]
         async with connect(f"127.0.0.1:{port}") as client:
             yield LiveWebUi(opened, client, port, service.view, service.stop, service.token)

@@ -15,6 +15,7 @@ from zkstore.model import apply
 from zkstore.model.acl import ALL, Acl, digest_id
 from zkstore.model.tree import Tree
 from zkstore.model.txns import CREATE, CreateTxn
+from zkstore.net.clients.inner_connections import InnerCaller
 from zkstore.net.http.events import ServerSentEvent
 from zkstore.web import values
 from zkstore.web.change_stream import ChangeStream
@@ -111,7 +112,7 @@ async def test_a_closed_znode_stays_secret_when_the_page_turns_away_from_it(tmp_
 async def test_an_ephemeral_made_by_a_page_lives_as_long_as_that_is_open(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(sessions, "_LINGER_S", 0.5)
+    monkeypatch.setattr(sessions, "LINGER_S", 0.5)
     monkeypatch.setattr(sessions, "_IDLE_CHECK_S", 0.05)
     async with live_web_ui(tmp_path / "data") as live, trio.open_nursery() as nursery:
         browser = live.browser()
@@ -127,8 +128,7 @@ async def test_a_write_after_the_end_of_its_session_begins_another(tmp_path: Pat
     async with live_web_ui(tmp_path / "data") as live:
         browser = live.browser()
         await browser.order("create", path="/a", data=b"")
-        assert live.web_ui.sessions is not None
-        (client,) = live.web_ui.sessions._clients.values()
+        (client,) = live.web_ui.app.live.sessions._clients.values()
         await client.close()
         assert await browser.order("create", path="/b", data=b"") == {"path": "/b"}
 
@@ -136,14 +136,15 @@ async def test_a_write_after_the_end_of_its_session_begins_another(tmp_path: Pat
 async def test_a_write_begins_another_session_before_its_client_has_learnt_of_the_end(tmp_path: Path) -> None:
     async with live_web_ui(tmp_path / "data", super_digest=digest_id(b"super:pw")) as live:
         await live.browser().order("create", path="/a", data=b"")
-        assert live.web_ui.sessions is not None
-        ((visitor, client),) = live.web_ui.sessions._clients.items()
+        ((visitor, client),) = live.web_ui.app.live.sessions._clients.items()
         ended_id, states = client.session_id, client.states()
         operator = await live.browser_of("super")
         async with trio.open_nursery() as nursery:
             nursery.start_soon(partial(operator.order, "end_session", session=hex(ended_id)))
             assert [await states.receive(), await states.receive()] == [SessionState.CONNECTED, SessionState.SUSPENDED]
-            successor = await live.web_ui.sessions.client(visitor, ("127.0.0.1", 1), "127.0.0.1")
+            successor = await live.web_ui.app.live.sessions.client(
+                visitor, InnerCaller("127.0.0.1", 1, (), "127.0.0.1")
+            )
         assert successor.session_id != ended_id
         await successor.create("/b")
 

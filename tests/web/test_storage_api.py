@@ -20,7 +20,7 @@ from zkstore.model import roles
 from zkstore.model.acl import ADMIN, ALL, CREATE, READ, WRITE, Acl, digest_id
 from zkstore.server.runtime import descriptors
 from zkstore.testing.servers import Ensemble, Server
-from zkstore.web.storage_api import reads, subtrees
+from zkstore.web.storage_api import subtrees
 
 STORAGE = "/api/v1/storage"
 EVERYBODY = Acl(ALL, "world", "anyone")
@@ -640,7 +640,7 @@ def test_a_server_stops_without_waiting_for_its_waiters(server: Server, connect:
 
 @pytest.mark.heavy
 def test_a_server_that_lags_never_goes_behind_a_callers_tag(connect: Connect, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(reads, "_SYNC_S", 0.3)
+    monkeypatch.setattr("zkstore.web.app._SYNC_S", 0.3)
     monkeypatch.setattr("zkstore.web.factory.ServerView.expects_leader", lambda _: False)
     with Ensemble(3, admin_port=0) as ensemble:
         lagging, other = ensemble.followers()

@@ -55,7 +55,6 @@ async def test_invalid_json_is_reported_as_such(sent: bytes) -> None:
 async def test_a_page_that_writes_ends_nothing_when_its_server_stops(tmp_path: Path) -> None:
     async with live_web_ui(tmp_path / "data") as live:
         await live.browser().order("create", path="/a", data=b"")
-        assert live.web_ui.sessions is not None
         live.stop()
         await trio.sleep(1)  # the web UI's client tries to reconnect meanwhile
         assert (await live.browser().order("create", path="/b", data=b""))["kind"] == "ConnectionLoss"

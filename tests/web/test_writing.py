@@ -14,6 +14,7 @@ from zkstore.deploy.formats import listing
 from zkstore.history.access import HistoryAccess
 from zkstore.history.live_undo import LiveUndo
 from zkstore.model.acl import SUPER
+from zkstore.net.clients.inner_connections import InnerCaller
 from zkstore.net.http import memory
 from zkstore.net.http.messages import HttpError
 from zkstore.restoring import subtrees
@@ -73,9 +74,9 @@ async def test_a_copy_for_which_there_is_no_memory_is_refused(tmp_path: Path) ->
         await live.client.create("/small", b"x")
         browser = live.browser()
         empty = SimpleNamespace(reserve_for_http=lambda _: False, release_for_http=lambda _: None)
-        with memory.borrowing(empty), pytest.raises(HttpError, match=r"503.*no memory for this request"):
+        with memory.Loan(empty), pytest.raises(HttpError, match=r"503.*no memory for this request"):
             await browser.order("copy", path="/large", target="/a")
-        with memory.borrowing(empty):
+        with memory.Loan(empty):
             assert (await browser.order("copy", path="/small", target="/b"))["count"] == 1
         assert await live.client.children("/") == ["b", "large", "small", "zookeeper"]
 
@@ -94,7 +95,7 @@ async def test_a_copy_is_refused_before_it_reads_values_that_do_not_fit(
         for number in range(20):
             await live.client.create(f"/large/{number}", bytes(100_000))
         empty = SimpleNamespace(reserve_for_http=lambda _: False, release_for_http=lambda _: None)
-        with memory.borrowing(empty), pytest.raises(HttpError, match=r"503.*no memory for this request"):
+        with memory.Loan(empty), pytest.raises(HttpError, match=r"503.*no memory for this request"):
             await live.browser().order("copy", path="/large", target="/a")
     assert requested == ["/large"]
 
@@ -220,12 +221,13 @@ async def test_thousands_of_children_are_counted_at_once(tmp_path: Path, monkeyp
 
 
 async def test_a_session_stays_until_a_long_order_is_done(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(sessions, "_LINGER_S", 0.2)
+    monkeypatch.setattr(sessions, "LINGER_S", 0.2)
     monkeypatch.setattr(sessions, "_IDLE_CHECK_S", 0.02)
     async with live_web_ui(tmp_path / "data") as live:
         page = live.web_ui.app
-        assert live.web_ui.sessions is not None
-        client = await live.web_ui.sessions.client(page.users.create(), ("127.0.0.1", 1), "127.0.0.1")
+        client = await live.web_ui.app.live.sessions.client(
+            page.users.create(), InnerCaller("127.0.0.1", 1, (), "127.0.0.1")
+        )
         with page.keep_session_open(client):
             await trio.sleep(0.5)
             assert await client.exists("/") is not None

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from functools import cached_property, partial
+from itertools import chain
 from typing import Any, Final
 
 from zkstore.common.background import DiskGauge
@@ -180,7 +181,7 @@ class ServerView:
             latency_max_ms=stats.latency_max_ms,
             received=stats.received,
             sent=self._replica.stats.sent + sum(connection.stats.sent for connection in self._replica.connections),
-            connections=len(self.port.clients),
+            connections=len(self.port.clients) + len(self.port.inner.by_connection),
             outstanding=self._replica.role.outstanding_count,
             zxid=self._replica.tree.zxid,
             mode=self._mode(),
@@ -217,7 +218,11 @@ class ServerView:
         """Return the stats of every client connection. Each is read when the iteration reaches it."""
         replica = self._replica
         handshake_ms = self._config.handshake_timeout_ms
-        return (_connection(client, replica.time_ms, handshake_ms) for client in list(self.port.clients.values()))
+        clients, inner = list(self.port.clients.values()), list(self.port.inner.by_connection)
+        return chain(
+            (_connection(client.connection, client, replica.time_ms, handshake_ms) for client in clients),
+            (_connection(connection, None, replica.time_ms, handshake_ms) for connection in inner),
+        )
 
     def expiry_buckets(self) -> Iterable[ExpiryBucket]:
         """Return the sessions by expiry time, which only the leader tracks. In read-only mode, return local ones."""
@@ -307,21 +312,23 @@ def _directory_sizes(store: Store) -> DirectorySizes:
     return DirectorySizes(sizes.tree_bytes + sizes.snapshots_bytes, sizes.log_file_bytes)
 
 
-def _connection(client: ClientSocket, time_ms: int, handshake_timeout_ms: int) -> ConnectionStats:
+def _connection(
+    connection: ClientConnection, client: ClientSocket | None, time_ms: int, handshake_timeout_ms: int
+) -> ConnectionStats:
     """Return a client's stats at `time_ms`. Until it has a session, the handshake timeout sets its expiry."""
-    connection = client.connection
+    interest = 1 if client is None else client.interest & 5  # Keep the bits for reading (1) and writing (4).
     host, port = connection.peer
     is_idle = connection.state in (ConnectionState.HANDSHAKE, ConnectionState.REPORTING, ConnectionState.ENDED)
     return ConnectionStats(
         host=host,
         port=port,
-        interest=0 if is_idle else client.interest & 5,  # Keep the bits for reading (1) and writing (4).
+        interest=0 if is_idle else interest,
         queued=len(connection.waiting),
         received=connection.stats.received,
         sent=connection.stats.sent,
         expires_ms=time_ms + (connection.timeout_ms or handshake_timeout_ms),
         session=_session(connection) if connection.session_id else None,
-        is_secure=client.channel is not None,
+        is_secure=client is not None and client.channel is not None,
     )
 
 

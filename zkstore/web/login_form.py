@@ -31,9 +31,11 @@ async def verify(app: WebApp, request: Request, log_in: LogIn) -> Sequence[Ident
         http_logins.report(view, request, login_failures.of_error(error, BAD_CREDENTIAL))
         raise
 
-    failure = await http_logins.digest_failure(view, identities)
     rights = HttpRights(view, request, identities)
     await rights.look_up_user()
+    if not rights.may_use_znodes and await app.catch_up_before_refusing(rights):
+        rights = HttpRights(view, request, identities)
+    failure = await http_logins.digest_failure(view, identities)
     if not rights.may_use_znodes:
         http_logins.report(view, request, failure or LoginFailure(http_logins.NOT_ENOUGH, rights.user))
         if rights.is_admitted and view.config().admin_znodes_need_login is None:

@@ -29,7 +29,7 @@ def crowd() -> Iterator[tuple[World, list[socket.socket]]]:
             clients.append(stack.enter_context(ours))
             ours.setblocking(False)
             theirs.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4_096)
-            world.port.adopt(theirs, ("10.0.0.1", number), ())
+            world.adopt(theirs, number)
             ours.send(connect_request(timeout_ms=20_000))
             world.turn()
             ours.recv(100)

@@ -32,7 +32,7 @@ def port() -> Iterator[tuple[World, Join]]:
         def join() -> socket.socket:
             ours, theirs = socket.socketpair()
             stack.enter_context(ours).setblocking(False)
-            world.port.adopt(theirs, ("10.0.0.1", 1), ())
+            world.adopt(theirs, 1)
             ask(world, ours, connect_request(timeout_ms=20_000))
             return ours
 

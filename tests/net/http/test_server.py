@@ -1,28 +1,34 @@
 """The HTTP server on real sockets, with real clients."""
 
+import gc
 import http.client
 import json
 import logging
 import shutil
 import socket
+import ssl
 from collections import Counter
 from collections.abc import AsyncIterator, Callable
 from contextlib import ExitStack, asynccontextmanager, closing, suppress
+from itertools import product
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
 import trio
 import trio.testing
 
 from tests.authority import Authority
-from tests.waiting import DEADLINE_S
-from zkstore.net.http import events, json_text
-from zkstore.net.http.connection import ConnectionLimits
+from tests.waiting import DEADLINE_S, until
+from zkstore.net.http import events, json_text, slots
+from zkstore.net.http.connection import ConnectionLimits, HttpConnection
 from zkstore.net.http.events import ServerSentEvent
 from zkstore.net.http.messages import HTML, Request, Response, Send
+from zkstore.net.http.parser import RequestParser
 from zkstore.net.http.routes import Route, Routes
 from zkstore.net.http.server import HttpServer
+from zkstore.net.http.wire import Wire
 from zkstore.net.listeners import ClientAuth, Encryption, listen
 from zkstore.net.tls.certificates import Certificates, TlsSettings
 
@@ -292,3 +298,77 @@ async def test_other_tasks_run_between_any_two_handlers() -> None:
                 nursery.cancel_scope.cancel()
     # Within a round, trio runs its tasks in any order. So two neighbours may see the same count.
     assert max(Counter(seen).values()) <= 2
+
+
+# --- crowds and ended connections -----------------------------------------------------------------
+
+
+async def test_a_probe_gets_through_more_kept_connections_than_there_are_slots_and_none_is_cut_off() -> None:
+    def ask_in_turn(port: int) -> list[int]:
+        with ExitStack() as stack:
+            crowd = [stack.enter_context(closing(http.client.HTTPConnection("127.0.0.1", port))) for _ in range(40)]
+            statuses = []
+            for connection in crowd * 3:
+                connection.request("POST", "/count", b"")  # A client cannot repeat this on a broken connection.
+                with connection.getresponse() as response:
+                    response.read()
+                    statuses.append(response.status)
+            return statuses
+
+    with mock.patch.object(slots, "GRACE_S", 2 * DEADLINE_S):
+        async with serving(connections_max=16) as port:
+            with trio.fail_after(DEADLINE_S):
+                assert await in_thread(ask_in_turn, port) == [200] * 120
+
+
+async def test_a_probe_gets_through_a_silent_crowd(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(slots, "GRACE_S", 0.05)
+    async with serving(connections_max=8, bounds=ConnectionLimits(idle_s=2 * DEADLINE_S)) as port:
+        with ExitStack() as stack:
+            for number in range(60):
+                stack.enter_context(socket.create_connection(("127.0.0.1", port))).sendall(b"GET /"[: number % 3])
+            [(status, _, _)] = await in_thread(ask, port, ("GET", "/who", {}))
+    assert status == 200
+
+
+@pytest.mark.own_process
+async def test_no_kind_of_ended_connection_leaves_anything_to_the_garbage_collector(authority: Authority) -> None:
+    get, post = b"GET /who HTTP/1.1\r\nHost: localhost\r\n", b"POST /count HTTP/1.1\r\nHost: localhost\r\n"
+    requests = [
+        b"",
+        get,
+        get + b"\r\n",
+        get + b"Host: again\r\n\r\n",
+        get + b"Origin: null\r\n\r\n",
+        get + b"Connection: upgrade\r\nUpgrade: h2c\r\n\r\n",
+        b"nonsense\r\n\r\n",
+        post + b"Content-Length: 5\r\n\r\nhel",
+        post + b"Transfer-Encoding: chunked\r\n\r\n1\r\na\r\n0\r\n\r\n",
+        post + b"Transfer-Encoding: chunked\r\n\r\nzzz\r\n",
+    ]
+    trusting, distrusting = authority.client_context(), ssl.create_default_context()
+
+    def visit(port: int) -> None:
+        for request, context in product([*requests, b"\x16\x03\x01\0\1x"], (None, trusting, distrusting)):
+            with ExitStack() as stack, suppress(OSError):
+                caller = stack.enter_context(socket.create_connection(("127.0.0.1", port), DEADLINE_S))
+                if context is not None:
+                    caller = stack.enter_context(context.wrap_socket(caller, server_hostname="localhost"))
+                caller.sendall(request)
+                caller.shutdown(socket.SHUT_WR)
+                while caller.recv(1 << 16):
+                    pass
+
+    def left() -> list[type]:
+        kinds = (Wire, HttpConnection, RequestParser, Request, slots.Slot, ssl.SSLObject)
+        return [type(each) for each in gc.get_objects() if type(each) in kinds]
+
+    certificates = Certificates(TlsSettings(authority.server_file, client_auth=ClientAuth.NONE))
+    async with serving(Encryption.EITHER, certificates=certificates) as port:
+        gc.collect()
+        gc.disable()
+        try:
+            await in_thread(visit, port)
+            await until(lambda: not left(), left)
+        finally:
+            gc.enable()

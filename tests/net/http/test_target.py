@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from zkstore.net.http.connection import parse_target
 from zkstore.net.http.messages import HttpError
+from zkstore.net.http.parser import parse_target
 
 TEXT = st.text(st.characters(exclude_categories=["Cs", "Cc"]), max_size=20)
 

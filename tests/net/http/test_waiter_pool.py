@@ -5,7 +5,6 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from zkstore.net.http.messages import HttpError
-from zkstore.net.http.slots import Slots
 from zkstore.net.http.waiter_pool import WaiterPool
 
 
@@ -50,20 +49,3 @@ def test_a_made_up_password_beside_a_certificate_gives_no_further_places() -> No
     pool.begin_wait(1, ["certificate", "one"])
     with pytest.raises(HttpError, match="the limit for one login"):
         pool.begin_wait(2, ["certificate", "two"])
-
-
-@pytest.mark.trio
-@pytest.mark.usefixtures("autojump_clock")
-async def test_a_waiter_leaves_its_slot_and_its_turn_to_others_and_is_not_evicted_between_waits() -> None:
-    slots = Slots(1, waiters_max=1)
-    waiter = await slots.take("a")
-    await waiter.take_turn()
-    waiter.begin_wait(["ann"])
-    other = await slots.take("a")
-    await other.take_turn()
-
-    waiter.end_wait()
-    waiter.mark_idle()
-    other.mark_idle()
-    await slots.take("a")
-    assert (waiter.scope.cancel_called, other.scope.cancel_called) == (False, True)

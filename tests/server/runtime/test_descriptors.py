@@ -8,7 +8,7 @@ from zkstore.server.runtime import descriptors
 
 
 @pytest.mark.parametrize(
-    ("soft", "bound"), [(1024, 832), (100, 50), (resource.RLIM_INFINITY, (1 << 20) - 576), (1 << 30, (1 << 20) - 576)]
+    ("soft", "bound"), [(1024, 864), (100, 50), (resource.RLIM_INFINITY, (1 << 20) - 448), (1 << 30, (1 << 20) - 448)]
 )
 def test_clients_leave_some_for_the_disk_and_for_http(monkeypatch: pytest.MonkeyPatch, soft: int, bound: int) -> None:
     monkeypatch.setattr(resource, "getrlimit", lambda _: (soft, soft))

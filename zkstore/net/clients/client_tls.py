@@ -3,7 +3,6 @@
 import ssl
 from bisect import bisect_right
 from collections.abc import Callable
-from contextlib import suppress
 from itertools import accumulate
 from struct import Struct
 from typing import Final
@@ -66,12 +65,6 @@ class ClientTls(TlsChannel):
             out.insert(0, pending)
             self.is_head_encrypted = True
         return len(pending)
-
-    def close_notify(self) -> bytes:
-        """Return the close_notify alert, which tells the client that the stream was not truncated."""
-        with suppress(ssl.SSLError):  # Usually OpenSSL wants to wait for the client's alert; the server does not.
-            self._tls.unwrap()
-        return self.outgoing()
 
 
 @compiled

@@ -10,5 +10,8 @@ This package handles connections, limits, request validation and sending respons
     preconditions       parses If-Match and If-None-Match
     slots, memory       the limits on connections and memory
     waiter_pool         the limits on requests that wait for a change
+    parser              finds the requests in a connection's bytes, and `response_head` writes the heads of responses
+    wire                the sockets, with TLS and timeouts
+    streaming           sends the content that is produced while it is sent
     connection, server  serve one connection, and accept connections
 """

@@ -26,12 +26,11 @@ from zkstore.model.escaping import quoted
 from zkstore.model.forget_requests import SUPER_ACL
 from zkstore.model.integers import parse_long
 from zkstore.server.commands.operator_commands import TIMEOUT_S, Call, Command, CommandError, Fields
-from zkstore.server.http_rights import HttpRights
+from zkstore.server.http_rights import HttpRights, inner_caller
 from zkstore.server.reports import ensemble_reports
 from zkstore.server.runtime import late_imports
 from zkstore.server.view import ServerView
 lazy from zkstore.client.client import Client, connect
-lazy from zkstore.client.session.connection import dial_in_process
 
 REPORT: Final = "limits"
 REFUSAL_S: Final = 3_600
@@ -187,9 +186,7 @@ class _Call(Call):
     async def _client(self) -> AsyncIterator[Client]:
         """Open a session on the caller's behalf, and sync, so that this server's tree has all earlier limits."""
         await late_imports.load("zkstore.client.client")
-        peer = self._request.acl_address, self._request.port or 1
-        identities = self._rights.authenticated
-        dial = dial_in_process(lambda theirs: self._view.port.adopt(theirs, peer, identities, self._request.address))
+        dial = self._view.port.inner.dialler(inner_caller(self._request, self._rights.authenticated))
         async with connect(_SERVER, dial=dial) as client:
             await client.sync("/")
             yield client

@@ -3,7 +3,7 @@
 So ACLs, quotas and limits apply as for any client, a follower forwards writes to its leader, and history records the
 author. `restoring` plans and executes all writes of many znodes.
 
-    sessions         the users' client sessions
+    sessions         the client sessions of the web UI's users; `storage_sessions` has those of the storage API
     single           writes of one znode
     actions          what all writes of many znodes have in common
     previews         what the user sees before such an action, and a fingerprint of what was shown

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from zkstore import errors
 from zkstore.client.chroot import Chroot
-from zkstore.client.client import Client
+from zkstore.client.operations import Operations
 from zkstore.client.transaction import create_operation
 from zkstore.history.tree_at import RecordOf
 from zkstore.model.acl import Acl
@@ -64,7 +64,7 @@ def nearest_existing(record_of: RecordOf, path: str, bytes_max: int) -> str:
 
 
 async def create(
-    client: Client,
+    client: Operations,
     path: str,
     data: bytes | None,
     *,
@@ -90,13 +90,13 @@ async def create(
     return str((await transaction.commit())[-1])
 
 
-async def set_data(client: Client, path: str, data: bytes | None, version: int, *, bytes_max: int) -> Stat:
+async def set_data(client: Operations, path: str, data: bytes | None, version: int, *, bytes_max: int) -> Stat:
     """Like `Client.set`, but check the request's size first."""
     _check_size(path, SetDataRequest(path.encode(), data, version).encode(), bytes_max)
     return await client.set(path, data, version=version)
 
 
-async def require_same_znode(client: Client, path: str, czxid: int | None) -> None:
+async def require_same_znode(client: Operations, path: str, czxid: int | None) -> None:
     """Raise BadVersionError if the znode was recreated since the user read its `czxid`.
 
     A recreated znode counts its versions from 0 again, so a version check cannot detect this.
