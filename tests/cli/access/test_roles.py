@@ -14,11 +14,9 @@ from tools.harness.servers import under_test
 from zkstore.cli.main import main
 from zkstore.cli.shell.syntax import parse_acl
 from zkstore.client.operations import Operations
-from zkstore.control.access import releases
 from zkstore.model.acl import READ, Acl, digest_id
 from zkstore.storage import durable_files
 from zkstore.testing.proxy import Proxy
-from zkstore.testing.servers import Ensemble
 
 BOTH = "digest:lead:ra,digest:dev:r"
 PASSWORD = ("role:shop", "--new-password", "web", "--apply")
@@ -52,25 +50,6 @@ def test_planted_roles_are_not_adopted(no_team):
     no_team.create("/zookeeper/roles/shop", f"{who('thief')}:ra")
     assert "the roles in it do not count" in no_team.access("super", *FIRST, code=1).err
     assert "there is no role:shop" in no_team.access("thief", "role:shop", code=1).err
-
-
-def test_the_first_role_waits_for_an_upgrade(no_team, monkeypatch):
-    monkeypatch.setattr(releases, "_FIRST_RELEASE", releases.Version("99"))
-    assert "upgrade all servers first" in no_team.access("super", *FIRST, code=1).err
-    assert no_team.root.exists("/zookeeper/roles") is None
-
-
-@pytest.mark.heavy
-def test_the_first_role_waits_for_a_member_that_is_down(capsys):
-    with Ensemble(super_digest=who("super").removeprefix("digest:")) as ensemble:
-        down = ensemble.followers()[0]
-        down.stop()
-        command = ["access", *FIRST, "--auth", f"digest:{credential('super')}", "--server", ensemble.leader().address]
-        assert main(command) == 1
-        assert f"the release of server {down.server_id} is unknown" in capsys.readouterr().err
-        down.start()
-        ensemble.wait_until_serving()
-        assert main(command) == 0, capsys.readouterr()
 
 
 @pytest.mark.heavy
@@ -193,7 +172,7 @@ def test_a_new_password_is_only_in_its_file_and_works(team, capsys):
     printed = team.access("lead", *PASSWORD)
     scheme, user, password = Path("web.auth").read_text().strip().split(":")
     assert (scheme, user) == ("digest", "web") and password not in "".join(printed)
-    assert "needs no certificate" in printed.out and "not tried" not in printed.out
+    assert "own certificate" in printed.out and "not tried" not in printed.out
     assert stat.S_IMODE(Path("web.auth").stat().st_mode) == 0o600
     assert main(["get", "/shop", "--server", team.server.address, "--auth-file", "web.auth"]) == 0
 

@@ -8,5 +8,4 @@ subtrees   shows and revokes at and below a path
 grants     grants on one znode, or on a subtree
 members    shows a role, creates it, and changes its members
 passwords  makes a password, and tries it
-releases   checks that all servers know roles
 """

@@ -1,11 +1,11 @@
 """Shows a role, creates it, and changes its members and managers."""
 
-import ssl
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
-from zkstore.control.access import releases, rules
+from zkstore.client import extensions, internals
+from zkstore.control.access import rules
 from zkstore.control.access.outcome import Outcome
 from zkstore.control.access.rules import Role, Roles, RoleState, Step
 from zkstore.control.access.stored import ROLES, StoredAcls
@@ -20,11 +20,9 @@ _HISTORY: Final = (
     "a member can also read earlier values in history, from before it joined; super can erase them with"
     " `zkstore forget`"
 )
-_LEAVER: Final = "a program with this login keeps its locks and reports until its session ends. So stop it first"
-_FIRST_ROLE: Final = (
-    "older releases and Apache ZooKeeper have no roles. Before you go back to one, grant each member by name, and"
-    " revoke the role"
-)
+_LEAVER: Final = "a leaver keeps its locks and reports until its sessions end. So stop its programs first"
+_FIRST_ROLE: Final = "Apache ZooKeeper has no roles. Before you go back to it, replace each role with its members"
+_ON_APACHE: Final = "Apache ZooKeeper, which has no roles; grant each by name"
 _PROBLEMS: Final = {
     rules.MAY_NOT_CHANGE: "only its managers and super may change it",
     rules.LAST_ADMIN: "no manager would remain, so only super may do this. Make another manager first",
@@ -38,17 +36,8 @@ async def show(stored: StoredAcls, name: str) -> Outcome:
     return Outcome(roles=_with_managers(stored, name))
 
 
-async def add(
-    stored: StoredAcls,
-    name: str,
-    who: Identity,
-    *,
-    is_manager: bool,
-    is_applied: bool,
-    servers: str,
-    tls: ssl.SSLContext | None,
-) -> Outcome:
-    """Make WHO a member, a manager or both. For super, this creates a missing role, if `servers` are all upgraded."""
+async def add(stored: StoredAcls, name: str, who: Identity, is_applied: bool, *, is_manager: bool) -> Outcome:
+    """Make WHO a member, a manager or both. For super, this creates a missing role."""
     await stored.refresh()
     if who.scheme == ROLE and (await stored.role(who.id)).state is RoleState.MISSING:
         raise missing_role(who.id)
@@ -56,7 +45,7 @@ async def add(
     if (await stored.role(name)).state is RoleState.MISSING and acls.has_super(stored.caller):
         who = rules.with_hash(who, rules.ONLY_SUPER, f"role:{name}")
         acl = rules.joined(rules.ONLY_SUPER, who, is_manager=is_manager)
-        await _prepare_creation(stored, name, outcome, servers, tls)
+        await _prepare_creation(stored, name, outcome)
         outcome.is_created = not is_applied or await _create(stored, name, acl)
 
     if outcome.is_created:
@@ -153,9 +142,7 @@ async def _is_admin_role(stored: StoredAcls, name: str) -> bool:
 # --- a new role ---------------------------------------------------------------------------------------
 
 
-async def _prepare_creation(
-    stored: StoredAcls, name: str, outcome: Outcome, servers: str, tls: ssl.SSLContext | None
-) -> None:
+async def _prepare_creation(stored: StoredAcls, name: str, outcome: Outcome) -> None:
     """Check that the role may be created. Add to `outcome` the ACLs that it will open."""
     has_roles = await stored.has_roles()
     if has_roles is False:
@@ -164,7 +151,8 @@ async def _prepare_creation(
             " nobody needs it, delete it with all below it"
         )
     if has_roles is None or not await stored.ask(stored.server.children, ROLES):
-        await releases.require_roles(stored, servers, tls)
+        if not await stored.ask(extensions.has_mirrors, internals.sender_of(stored.server)):
+            raise ClientError(f"these servers are like {_ON_APACHE}")
         outcome.notes.append(_FIRST_ROLE)
 
     found = await stored.walk("/", tree=stored.server)
@@ -188,7 +176,7 @@ async def _create(stored: StoredAcls, name: str, acl: tuple[Acl, ...]) -> bool:
         with suppress(NodeExistsError):  # That may be the work of an earlier try, whose reply was lost.
             await stored.ask(create)
     except InvalidAclError:
-        raise ClientError(f"role:{name}: {rules.INVALID}") from None
+        raise ClientError(f"role:{name}: {rules.INVALID}. Or they follow {_ON_APACHE}") from None
     await stored.refresh()
     role = await stored.role(name)
     if role.state is RoleState.MISSING:
