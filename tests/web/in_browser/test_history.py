@@ -105,7 +105,7 @@ def test_a_znode_that_was_recreated_with_another_value_does_not_pass_as_brought_
     expect(page.get_by_role("dialog")).to_contain_text("/reset: it has another value now")
 
 
-@pytest.mark.parametrize(("answer", "scheme"), [("Keep the ACLs", "digest"), ("Use the old ACLs", "world")])
+@pytest.mark.parametrize(("answer", "scheme"), [("Keep it closed", "digest"), ("Use the old ACLs", "world")])
 def test_bring_back_asks_before_it_opens_what_was_closed_since(
     browser: Browser, server: WebUiServer, client: KazooClient, answer: str, scheme: str
 ) -> None:
