@@ -20,8 +20,8 @@ from tests.client.recipes.running import port  # noqa: F401
 from tests.waiting import until
 from zkstore.client import Held, connect_blocking
 from zkstore.client.recipes import partitioner
-from zkstore.client.recipes.jobs import counting
-from zkstore.errors import LockLostError
+from zkstore.client.recipes.jobs import asyncio_hooks, counting
+from zkstore.errors import ClientError, LockLostError
 
 # ruff: noqa: F811
 
@@ -217,6 +217,81 @@ def test_a_job_of_another_context_keeps_no_claim(run: Run, job: Job) -> None:
                 raise OSError
         assert not await job.keeps_claim(harness.admin)
         task.cancel()
+
+    run(test)
+
+
+@pytest.mark.parametrize("loop", ["asyncio", "uvloop"])
+def test_a_job_that_a_callback_submits_keeps_no_claim(run: Run, job: Job, loop: str) -> None:
+    async def test(harness: Harness) -> None:
+        running = asyncio.get_running_loop()
+        with suppress(OSError):
+            async with harness.admin.lock("/claim") as held:
+                running.call_soon(running.run_in_executor, None, job, held)
+                await job.has_begun()
+                raise OSError
+        assert not await job.keeps_claim(harness.admin)
+
+    run(test, loop)
+
+
+@pytest.mark.parametrize(("width", "depth"), [(1, 1200), (2, 100)])
+@pytest.mark.parametrize("is_cancelled", [False, True])
+def test_any_number_of_tasks_may_wait_for_a_background_job(
+    run: Run, job: Job, width: int, depth: int, is_cancelled: bool
+) -> None:
+    async def test(harness: Harness) -> None:
+        async with harness.admin.lock("/claim") as held:
+            stage = [asyncio.create_task(asyncio.to_thread(job, held))]
+            for _ in range(depth):
+                stage = [asyncio.create_task(asyncio.wait(stage)) for _ in range(width)]
+            await job.has_begun()
+            if is_cancelled:
+                stage[0].cancel()
+        assert await job.keeps_claim(harness.admin) == is_cancelled
+        await job.return_and_lose_claim(harness.admin)
+        await asyncio.wait(stage)
+
+    run(test)
+
+
+@pytest.mark.parametrize("loop", ["asyncio", "uvloop"])
+@pytest.mark.parametrize(
+    ("submit", "name"),
+    [(asyncio.to_thread, "Job"), (abandoned_by_anyio, "Job"), (in_an_executor, "a job of in_an_executor")],
+)
+def test_the_warning_names_the_job(
+    run: Run, job: Job, caplog: pytest.LogCaptureFixture, loop: str, submit: Callable, name: str
+) -> None:
+    async def test(harness: Harness) -> None:
+        holder = asyncio.create_task(lock(await harness.client(), lambda held: submit(partial(job, held))))
+        await job.has_begun()
+        holder.cancel()
+        await until(lambda: f"a thread with {name} still runs" in caplog.text, lambda: caplog.text)
+        await job.return_and_lose_claim(harness.admin)
+
+    run(test, loop)
+
+
+def test_an_acquire_that_never_began_leaves_nothing_in_its_context(run: Run) -> None:
+    async def test(harness: Harness) -> None:
+        for _ in range(10):
+            with pytest.raises(TimeoutError):
+                await asyncio.wait_for(harness.admin.lock("/claim").acquire(), 0)
+        assert len(counting._entered.get()) == 1
+
+    run(test)
+
+
+def test_a_missing_private_function_is_named_and_leaves_no_claim(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def test(harness: Harness) -> None:
+        client = await harness.client()
+        with monkeypatch.context() as patch:
+            patch.setattr(asyncio_hooks, "install", asyncio_hooks.install.__wrapped__)
+            patch.delattr(asyncio.futures, "_chain_future")
+            with pytest.raises(ClientError, match=r"asyncio\.futures\._chain_future is missing"):
+                await lock(client, directly)
+        await lock(harness.admin, lambda _: anyio.sleep(0))
 
     run(test)
 

@@ -260,7 +260,7 @@ def test_close_waits_only_for_work_that_may_end_meanwhile(
     jobs.has_block = has_block
     jobs.enter("block", owner)
     if has_job:
-        jobs._add(Future(), lambda: True)
+        jobs._add(Future(), "work", lambda: True)
     verdict = jobs.is_worth_waiting_for(closers={1})
     jobs.leave("block")
     assert verdict == is_awaited

@@ -7,6 +7,7 @@ before the first claim.
 
 import asyncio
 import asyncio.futures
+import sys
 from collections.abc import Callable
 from concurrent.futures import Future
 from functools import cache, partial, wraps
@@ -15,8 +16,8 @@ from weakref import WeakSet
 
 import anyio.lowlevel
 
-from zkstore.client.recipes.asyncio_tasks import Task, futures_awaited_by, scopes_of
-from zkstore.client.recipes.jobs.counting import CountedCall, count, open_claims
+from zkstore.client.recipes.asyncio_tasks import Task, futures_awaited_by, scopes_of, with_waiters
+from zkstore.client.recipes.jobs.counting import CountedCall, count, name_of, open_claims, private_function
 
 _executor_futures: Final[WeakSet[asyncio.Future[Any]]] = WeakSet()
 _thread_calls: Final[dict[Task, ThreadCall]] = {}
@@ -41,16 +42,17 @@ def install() -> None:
     """Wrap the two functions. Call this under asyncio."""
     futures: Any = asyncio.futures
     backend: Any = anyio.lowlevel.current_token().backend_class
-    chain_future = futures._chain_future
-    run_sync = backend.run_sync_in_worker_thread
+    chain_future = private_function(futures, "_chain_future")
+    run_sync = private_function(backend, "run_sync_in_worker_thread")
 
     @wraps(chain_future)
     def chain_and_count(source: Any, destination: Any) -> None:
         # `to_thread`, `run_in_executor` and `wrap_future` all get here, also under uvloop.
-        if isinstance(source, Future) and open_claims():
+        # A callback, such as a scheduler's timer, has the context of whoever set it last, and works for others too.
+        if isinstance(source, Future) and open_claims() and asyncio._get_running_loop() and asyncio.current_task():
             _executor_futures.add(destination)
             # Count first, so that the job is off the count when its result arrives.
-            count(source, partial(_is_cancelled, destination))
+            count(source, _name_of_job(), partial(_is_cancelled, destination))
         chain_future(source, destination)
 
     @wraps(run_sync)
@@ -72,13 +74,19 @@ def install() -> None:
 
 def _is_cancelled(future: asyncio.Future[Any]) -> bool:
     """Return whether the future is cancelled, or a task that waits for it. A task group passes that on only later."""
-    graphs = [asyncio.capture_call_graph(future, limit=0)]
-    while graphs:
-        if graph := graphs.pop():
-            if graph.future.cancelled() or (isinstance(graph.future, asyncio.Task) and graph.future.cancelling()):
-                return True
-            graphs += graph.awaited_by
-    return False
+    return any(
+        each.cancelled() or (isinstance(each, asyncio.Task) and each.cancelling()) for each in with_waiters(future)
+    )
+
+
+def _name_of_job() -> str:
+    """Name the function that `to_thread` runs, or else the one that submits the job: a future knows neither."""
+    frame = sys._getframe(2)
+    while frame.f_back and frame.f_code.co_name in ("wrap_future", "run_in_executor"):
+        frame = frame.f_back
+    if frame.f_globals is vars(asyncio.threads):
+        return name_of(frame.f_locals.get("func"))
+    return f"a job of {frame.f_code.co_qualname}"
 
 
 def awaits_executor(task: Task) -> bool:

@@ -1,12 +1,13 @@
 """Counts what works under one claim: its open blocks, and the jobs that they have given to threads.
 
-A job is counted when it is submitted, by the claims in whose context that happens. So it does not matter how, or in
+A job is counted when a task submits it, by the claims in that task's context. So it does not matter how, or in
 which task, it is awaited.
 """
 
 import inspect
 import logging
 import sys
+import weakref
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
 from contextlib import suppress
@@ -18,6 +19,8 @@ import anyio
 import anyio.lowlevel
 
 from zkstore.client import loops
+from zkstore.common.abridging import first_few
+from zkstore.errors import ClientError
 
 WARN_EVERY_S = 10.0
 
@@ -51,7 +54,7 @@ class Jobs:
         self._is_wanted = True
         self._blocks: dict[object, BaseException | None] = {}  # each with the exception that was handled at its start
         self._owners: dict[object, BlockOwner] = {}  # by block
-        self._jobs: dict[Future[Any], Callable[[], bool]] = {}  # each with a test of whether its wait was cancelled
+        self._jobs: dict[Future[Any], tuple[str, Callable[[], bool]]] = {}  # as in `count`
         self._wakers: set[Callable[[], None]] = set()
 
     @property
@@ -111,11 +114,13 @@ class Jobs:
             finally:
                 self._wakers.discard(done.set)
             if self.need_claim:
+                names = sorted({name for name, _ in self._jobs.copy().values()})
                 _log.warning(
-                    "%s stays, and the next holder waits, because its block or a job in a thread still runs. Let the"
-                    " thread return once `held.is_lost` is true, and give its waits a timeout. Start a task that is"
-                    " not part of the work outside the block",
+                    "%s stays, and the next holder waits, because %s still runs. Let the thread return once"
+                    " `held.is_lost` is true, and give its waits a timeout. Start a task that is not part of the work"
+                    " outside the block",
                     self.znode,
+                    f"a thread with {first_few(names, 3)}" if names else "its block",
                 )
 
     def warn_of_lost_session(self) -> None:
@@ -131,12 +136,12 @@ class Jobs:
 
         After a normal end, a job that some task still awaits was left in the background on purpose.
         """
-        for job, is_cancelled in self._jobs.copy().items():
+        for job, (_, is_cancelled) in self._jobs.copy().items():
             if not is_cancelled():
                 self._jobs.pop(job, None)
 
-    def _add(self, job: Future[Any], is_cancelled: Callable[[], bool]) -> None:
-        self._jobs[job] = is_cancelled
+    def _add(self, job: Future[Any], name: str, is_cancelled: Callable[[], bool]) -> None:
+        self._jobs[job] = name, is_cancelled
         job.add_done_callback(self._remove)
 
     def _remove(self, job: Future[Any]) -> None:
@@ -154,7 +159,12 @@ class _Entry:
 
     def __init__(self, jobs: Jobs | None) -> None:
         self.jobs = jobs
-        self.is_pending = jobs is None
+        self.acquiring: Callable[[], Any] = lambda: None
+
+    @property
+    def is_pending(self) -> bool:
+        """Whether `acquire` may still succeed. If it is cancelled before its first step, none of its code runs."""
+        return getattr(self.acquiring(), "cr_frame", None) is not None
 
     @property
     def is_open(self) -> bool:
@@ -176,19 +186,17 @@ def counts_for_caller[**P, H: _Handle | None](
 
     @wraps(acquire)
     async def fill(entry: _Entry, /, *args: Any, **options: Any) -> H:
-        try:
-            held = await acquire(*args, **options)
-            if held is not None:
-                entry.jobs = held._jobs
-            return held
-        finally:
-            entry.is_pending = False
+        held = await acquire(*args, **options)
+        if held is not None:
+            entry.jobs = held._jobs
+        return held
 
     @wraps(acquire)
     def call(*args: P.args, **options: P.kwargs) -> Coroutine[Any, Any, H]:
         entry = _Entry(None)
         _enter(entry)
-        return fill(entry, *args, **options)
+        entry.acquiring = weakref.ref(coroutine := fill(entry, *args, **options))
+        return coroutine
 
     inspect.markcoroutinefunction(call)
     return call
@@ -199,10 +207,27 @@ def open_claims() -> list[Jobs]:
     return [entry.jobs for entry in _entered.get() if entry.jobs is not None and entry.is_open]
 
 
-def count(job: Future[Any], is_cancelled: Callable[[], bool]) -> None:
+def count(job: Future[Any], name: str, is_cancelled: Callable[[], bool]) -> None:
     """Make this context's claims wait for `job`. `is_cancelled` tells whether the wait for it was cancelled."""
     for jobs in open_claims():
-        jobs._add(job, is_cancelled)
+        jobs._add(job, name, is_cancelled)
+
+
+def name_of(function: object) -> str:
+    """Name a job's function without its arguments, which may be secret."""
+    while isinstance(function, partial):
+        function = function.func
+    return getattr(function, "__qualname__", type(function).__qualname__)
+
+
+def private_function(owner: Any, name: str) -> Any:
+    """Return a function of a library that a hook wraps. Raises ClientError if this version has none."""
+    if not hasattr(owner, name):
+        raise ClientError(
+            f"{owner.__name__}.{name} is missing, so a lock cannot wait for its threads; upgrade zkstore, or go back"
+            " to the earlier version of Python or anyio"
+        )
+    return getattr(owner, name)
 
 
 class CountedCall:
@@ -216,12 +241,13 @@ class CountedCall:
     def __init__(self, function: Callable[..., object], is_cancelling: Callable[[], bool]) -> None:
         self.function = update_wrapper(partial(self._run, function), function, updated=())  # trio names its thread so.
         self.error: Exception | None = None
+        self._name = name_of(function)
         self._is_cancelling = is_cancelling
         self._is_awaited = True
         self._job = Future[None]()
 
     def __enter__(self) -> None:
-        count(self._job, lambda: not self._is_awaited or self._is_cancelling())
+        count(self._job, self._name, lambda: not self._is_awaited or self._is_cancelling())
 
     def __exit__(self, *_: object) -> None:
         self._is_awaited = False

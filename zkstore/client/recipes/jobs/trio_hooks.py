@@ -12,7 +12,7 @@ import anyio
 import anyio.lowlevel
 import trio
 
-from zkstore.client.recipes.jobs.counting import CountedCall, open_claims
+from zkstore.client.recipes.jobs.counting import CountedCall, open_claims, private_function
 
 
 @cache
@@ -20,9 +20,9 @@ def install() -> None:
     """Wrap the two functions. Call this under trio."""
     to_thread: Any = trio.to_thread
     backend: Any = anyio.lowlevel.current_token().backend_class
-    to_thread.run_sync = _counting(to_thread.run_sync)
     # anyio has imported trio's function by name.
-    backend.run_sync_in_worker_thread = staticmethod(_counting(backend.run_sync_in_worker_thread))
+    backend.run_sync_in_worker_thread = staticmethod(_counting(private_function(backend, "run_sync_in_worker_thread")))
+    to_thread.run_sync = _counting(to_thread.run_sync)
 
 
 def _counting(run_sync: Callable[..., Awaitable[object]]) -> Callable[..., Awaitable[object]]:
