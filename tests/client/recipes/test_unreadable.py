@@ -184,3 +184,15 @@ def test_a_snapshot_is_incomplete_if_a_multi_has_changed_a_closed_znode_too(
                 assert await mirror.unreadable() == ["/"]
 
     run(main)
+
+
+def test_a_setting_notices_that_its_missing_znode_was_created_closed(address: str) -> None:
+    async def main() -> None:
+        async with clients(address) as (writer, reader, _), reader.setting("/a", int, default=0) as setting:
+            await setting.sync()
+            await writer.create("/a", b"1", acl=CLOSED)
+            await until(lambda: "may not read /a" in str(setting.error))
+            await writer.set_acl("/a", OPEN_ACL)
+            await until(lambda: (setting.value, setting.error) == (1, None))
+
+    run(main)

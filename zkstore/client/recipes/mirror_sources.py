@@ -256,6 +256,10 @@ class _Source:
             await self._updater.notifier.wait()
         return is_held or not scope.cancelled_caught
 
+    @property
+    def _poll_interval_s(self) -> float:
+        return _HIDDEN_INTERVAL_S if self._copy.is_hidden else _ACL_INTERVAL_S
+
     async def _stat_top(self) -> Reply:
         reply = await self._request(Opcode.EXISTS, PathWatchRequest(self._updater.top, watch=False).encode())
         if reply.code not in _ABSENT:
@@ -304,7 +308,9 @@ class _StreamSource(_Source):
                 await self._check_top()
             else:
                 updater.is_current &= self._taken_bytes < wire.WINDOW_BYTES
-                timeout_s = _HIDDEN_INTERVAL_S if copy.is_hidden and self._has_updated else None
+                # The stream is silent too if a missing top znode is created with an ACL that leaves the client out.
+                is_polled = self._has_updated and copy.keeps_hidden and copy.lacks_top
+                timeout_s = self._poll_interval_s if is_polled else None
                 if not await self._wait_for_work(is_held=is_due, timeout_s=timeout_s):
                     await self._check_top()
 
@@ -438,8 +444,7 @@ class _WatchSource(_Source):
         while not self.closed:
             is_wanted = updater.wanted_zxid > updater.checked_zxid
             has_work = bool(self._due) or is_wanted
-            interval_s = _HIDDEN_INTERVAL_S if copy.is_hidden else _ACL_INTERVAL_S
-            poll_in_s = self._polled_s + interval_s - anyio.current_time()
+            poll_in_s = self._polled_s + self._poll_interval_s - anyio.current_time()
             if poll_in_s <= 0 and not passes:
                 await self._poll()
                 continue
@@ -645,7 +650,7 @@ class _WatchSource(_Source):
         if path == top and self._copy.keeps_hidden and self._copy.zxid >= 0:
             is_refused = reply.code == NoAuthError.code
             if self._copy.is_hidden and not is_refused:  # The znodes that were kept may be out of date.
-                self._due |= dict.fromkeys(children, True)
+                self._due |= dict.fromkeys([top, *children], True)
                 self._consistent_zxid = None
             self._copy.is_hidden = is_refused
             if is_refused:

@@ -26,6 +26,10 @@ class Config:
     max_threads: int = 1
     leader: str = ""
     db: Database = field(default_factory=Database)
+    limits: dict[str, int] = field(default_factory=dict)
+
+
+type Tree = dict[str, Tree | int]
 
 
 class Model(pydantic.BaseModel):
@@ -39,6 +43,12 @@ FOLDERS = [
     (Config, ..., "max_threads"),
     (Config | None, None, "max_threads"),
     (Model, Model(), "workers"),
+    (dict[str, int], {}, "visitors"),
+    (dict, {}, "visitors"),
+    (frozendict[str, int] | None, None, "visitors"),
+    (dict[str, Database], {}, "main/host"),
+    (Config, Config(), "limits/visitors"),
+    (Tree, {}, "a/b/c"),
 ]
 
 
@@ -61,10 +71,13 @@ def test_locks_members_and_other_znodes_below_an_unset_setting_are_no_values(add
             await writer.create("/shop/max_threads", b"8", ephemeral=True)
             await writer.create("/shop/db", b"{}", acl=CLOSED)
             async with writer.lock("/shop/leader", name="3"):
-                for setting_type, default in [(Config, Config()), (dict[str, int], {}), (int, 1)]:
+                for setting_type, default in [(Config, Config()), (int, 1)]:
                     for path in ("/shop", "/missing"):
                         async with reader.setting(path, setting_type, default=default) as setting:
                             assert (setting.value, setting.error) == (default, None)
+                for path in ("/shop/leader", "/missing"):
+                    async with reader.setting(path, dict[str, int], default={}) as setting:
+                        assert (setting.value, setting.error) == ({}, None)
             await writer.set("/shop", b'{"leader": "a"}')
             await writer.set("/shop/leader", b"b")
             async with reader.setting("/shop", Config) as setting:

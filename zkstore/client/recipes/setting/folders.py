@@ -7,9 +7,9 @@ from contextlib import suppress
 from typing import Any, Final, Union, get_args, get_origin
 
 from zkstore.client.operations import Operations
-from zkstore.client.recipes.setting.dumps import is_dataclass, is_model, keys_read
+from zkstore.client.recipes.setting.dumps import MAPPINGS, is_dataclass, is_model, keys_read
 from zkstore.client.recipes.setting.misspellings import letters_of
-from zkstore.client.recipes.setting.types import fields_of
+from zkstore.client.recipes.setting.types import Recursion, fields_of
 from zkstore.errors import NoAuthError, NoNodeError
 from zkstore.model.text_paths import child_of
 
@@ -18,7 +18,7 @@ PUSHED_FOLDER: Final = (
     " the whole folder with client.mirror"
 )
 
-_CHILDREN_MAX: Final = 1000  # More are a queue's items or the like, and slow to list.
+_CHILDREN_MAX: Final = 20_000  # More are a queue's items or the like, and slow to list.
 _READS_MAX: Final = 20
 
 
@@ -32,10 +32,9 @@ def advice_for(path: str, child: str) -> str:
 
 
 async def value_below(ops: Operations, path: str, kind: Any) -> str | None:
-    """Return the path of a znode below `path` that holds a value for a field of `kind`, or None if none is found.
+    """Return the path of a znode below `path` that holds a value for a key of `kind`, or None if none is found.
 
-    Locks, elections and groups may be named like a field too, but their znodes are empty or ephemeral.
-    A dict has no fields, so nothing tells its values from another program's znodes.
+    Locks, elections and groups may be named like a key too, but their znodes are empty or ephemeral.
     """
     waiting = await _fields_below(ops, path, kind)
     for _ in range(_READS_MAX):
@@ -52,16 +51,24 @@ async def value_below(ops: Operations, path: str, kind: Any) -> str | None:
 
 
 async def _fields_below(ops: Operations, path: str, kind: Any) -> list[tuple[str, Any]]:
-    """Return the children that are named like a field of `kind`, each with that field's type."""
-    members = get_args(kind) if get_origin(kind) is Union else (kind,)
+    """Return the children that are named like a key of `kind`, each with that key's type. A dict takes any key."""
+    members = _members_of(kind)
     fields = {letters_of(name): part for member in members for name, part in _fields_of(member).items()}
-    if not fields:
+    mappings = [each for each in members if (get_origin(each) or each) in MAPPINGS]
+    if not (fields or mappings):
         return []
     stat = await ops.exists(path)
     if stat is None or not 0 < stat.num_children <= _CHILDREN_MAX:
         return []
-    names = (name for name in sorted(await ops.children(path)) if letters_of(name) in fields)
-    return [(child_of(path, name), fields[letters_of(name)]) for name in names]
+    value_kind = (get_args(mappings[0]) or [Any])[-1] if mappings else None
+    kinds = {name: fields.get(letters_of(name), value_kind) for name in sorted(await ops.children(path))}
+    return [(child_of(path, name), part) for name, part in kinds.items() if part is not None]
+
+
+def _members_of(kind: Any) -> list[Any]:
+    if isinstance(kind, Recursion):
+        return _members_of(kind.kind)
+    return [each for part in get_args(kind) for each in _members_of(part)] if get_origin(kind) is Union else [kind]
 
 
 def _fields_of(kind: Any) -> dict[str, Any]:
