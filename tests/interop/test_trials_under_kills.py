@@ -1,5 +1,6 @@
-"""Deploys on three real servers, under drawn trouble: kills, edits by hand, absent hosts, missing rights, undos, and
-pushes that race. Each push goes to the followed path, above it, or below it.
+"""Deploys on three real servers, under drawn trouble: kills, edits by hand, absent hosts, missing rights, undos,
+pushes that race, slow starts, blips, and outages of a dependency. Each push goes to the followed path, above it, or
+below it. After each round, every host must run the stored files, if they work there.
 
 A version has a name such as `v7-host0-host2`: its number, and the hosts that it breaks.
 """
@@ -8,7 +9,7 @@ import json
 import random
 import re
 import threading
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from itertools import count
 from pathlib import Path
@@ -25,8 +26,7 @@ from tests.trials import require
 from tests.waiting import wait_until
 from zkstore.cli.shell.syntax import parse_acl
 from zkstore.client import connect_blocking
-from zkstore.deploy.follow.reporter import WENT_BACK
-from zkstore.deploy.formats.reports import Report
+from zkstore.deploy.formats.reports import WENT_BACK, Report
 from zkstore.errors import BadVersionError, ZkStoreError
 from zkstore.model.acl import digest_id
 from zkstore.model.stat import Stat
@@ -63,6 +63,8 @@ class Push(NamedTuple):
 class Fleet:
     """Followers of PATH. Each one has a real nginx, and is ill if its answer or its copy of NAME names its host.
 
+    It is also ill while its answer has the text of its file `ill`, and for `start_s` seconds after each command.
+
     Attributes:
         pushes: all so far. Each one has begun after the earlier ones had ended or joined the queue.
         rounds: a line for each round so far, which a failure shows.
@@ -90,10 +92,15 @@ class Fleet:
         (home / "live" if is_folder else home).mkdir(parents=True)
         self._stack.callback(Process(["sh", "-c", nginx.START], home, home / "nginx.log", ENVIRONMENT).kill)
         step = f"echo >> {self.home}/steps"
-        health = f"{nginx.HEALTH} && ! echo $answer | grep -q {host} - live/part/name"
+        (home / "ill").touch()
+        (home / "start_s").write_text("0")
+        restart = f"echo +{host} >> ../restarts; expr $(date +%s) + $(cat start_s) > up_at"
+        started = "until test $(date +%s) -ge $(cat up_at); do test -s waits || exit; sleep 0.1; done"
+        health = f"{started}; echo -{host} >> ../restarts; {nginx.HEALTH}"
+        health += f" && ! echo $answer | grep -q -e {host} -f ill - live/part/name"
         options = [*AS_SUPER, "--report", "/hosts", "--pause", "0", "--check", f"{step}; {nginx.CHECK}"]
         options += ["--health", f"{step}; cd {home}; {health}"]
-        command = ["sh", "-c", f"{step}; cd {home}; {nginx.RELOAD}"]
+        command = ["sh", "-c", f"{step}; cd {home}; {restart}; {nginx.RELOAD}"]
         return self._start(f"{host}.log", "follow", PATH, str(home / "live"), *options, "--", *command)
 
     # --- what people do ---------------------------------------------------------------------------
@@ -115,8 +122,8 @@ class Fleet:
     def push_at_once(self, place: str, *options: str, breaks: Sequence[str] = ()) -> None:
         assert self.push(place, "--at-once", *options, breaks=breaks).process.wait() == 0, self.logs()
 
-    def edit(self, breaks: Sequence[str]) -> None:
-        data = nginx.site(self._new_name(breaks)).encode()
+    def edit(self, breaks: Sequence[str] = (), *, name: str = "") -> None:
+        data = nginx.site(name + self._new_name(breaks)).encode()
         version = self._stat(SITE).version
         with suppress(BadVersionError):  # Its first reply was lost.
             self.client.retry(lambda: self.client.set(SITE, data, version=version))
@@ -154,6 +161,15 @@ class Fleet:
         self.client.retry(self.client.set_acl, path, parse_acl("world:anyone:cdrwa"))
 
     @contextmanager
+    def with_file(self, hosts: Sequence[str], name: str, text: str) -> Iterator[None]:
+        before = {path: text_of(path) for path in (self.home / host / name for host in hosts)}
+        for path in before:
+            path.write_text(text)
+        yield
+        for path, old in before.items():
+            path.write_text(old)
+
+    @contextmanager
     def other_writer(self) -> Iterator[None]:
         end = threading.Event()
 
@@ -188,6 +204,13 @@ class Fleet:
 
         wait_until(have_joined, self.logs)
 
+    def wait_for_problems(self, hosts: Sequence[str], text: str) -> None:
+        for host in hosts:
+            wait_until(
+                lambda host=host: any(text in each.problem for each in self.client.retry(self._reports).get(host, [])),
+                self.logs,
+            )
+
     # --- checks -----------------------------------------------------------------------------------
 
     def check_writes(self) -> list[str]:
@@ -198,6 +221,16 @@ class Fleet:
         in_order = [each.name for each in self.pushes if each.name in written]
         assert written == in_order, f"an older push has replaced a newer one: {written}\n{self.logs()}"
         return written
+
+    @contextmanager
+    def checking_waves(self, ill: Collection[str]) -> Iterator[None]:
+        """Check that no two well hosts restart at once. That lasts from the command until the service has started."""
+        start = len(text_of(self.home / "restarts"))
+        yield
+        restarting: set[str] = set()
+        for line in text_of(self.home / "restarts")[start:].split():
+            (restarting.add if line[0] == "+" else restarting.discard)(line[1:])
+            assert len(restarting - set(ill)) <= 1, f"{restarting} have restarted at once\n{self.logs()}"
 
     def check_exit_codes(self) -> None:
         succeeded = {each.name for each in self.pushes if each.process.wait() == 0}
@@ -408,7 +441,64 @@ def race_a_running_push(fleet: Fleet, draw: random.Random) -> None:
     older.process.wait()
 
 
+def start_slowly_after_an_edit(fleet: Fleet, draw: random.Random) -> None:
+    """The health check does not wait, so the hosts fail on both files at first."""
+    with fleet.with_file(some_hosts(draw), "start_s", "5"):
+        fleet.edit()
+        fleet.settled()
+
+
+def edit_before_a_dependency_is_there(fleet: Fleet, draw: random.Random) -> None:
+    """The hosts go back. Then the old dependency may end too, and a host may be away when the new one comes."""
+    hosts = some_hosts(draw)
+    with ExitStack() as away, fleet.with_file(hosts, "ill", "moved"):
+        fleet.edit(name="moved-")
+        fleet.wait_for_problems(hosts, WENT_BACK)
+        with fleet.with_file(hosts[:1], "ill", "v"):
+            wait_until(lambda: "moved" in text_of(fleet.home / hosts[0] / "live/site.conf"), fleet.logs)
+        away.enter_context(fleet.without_hosts(draw.sample(HOSTS, draw.randrange(3))))
+    fleet.settled()
+    fleet.push_at_once(PATH)
+
+
+def return_in_an_outage(fleet: Fleet, draw: random.Random) -> None:
+    hosts = some_hosts(draw)
+    with fleet.with_file(hosts, "ill", "v"):
+        with fleet.without_hosts(hosts):
+            fleet.edit()
+        fleet.wait_for_problems(hosts, "health check failed")
+
+
+def stop_in_a_wave(fleet: Fleet, draw: random.Random) -> None:
+    stop_slow_hosts(fleet, draw, {draw.choice(HOSTS)})
+
+
+def stop_at_a_blip(fleet: Fleet, draw: random.Random) -> None:
+    stop_slow_hosts(fleet, draw, set())
+
+
+def stop_slow_hosts(fleet: Fleet, draw: random.Random, ill: set[str]) -> None:
+    """Without `ill` hosts, one fails after three have switched. The health checks wait for the slow starts."""
+    with fleet.with_file(HOSTS, "waits", "yes"), fleet.with_file(HOSTS, "start_s", "2"), fleet.checking_waves(ill):
+        push = fleet.push(draw.choice(PLACES), breaks=sorted(ill))
+
+        def switched() -> list[str]:
+            return [host for host in HOSTS if text_of(fleet.home / host / "live/part/name") == push.name]
+
+        if not ill:
+            wait_until(lambda: len(switched()) >= 3 or not push.process.is_running, fleet.logs)
+            ill.update(switched()[:1])
+        with fleet.with_file(sorted(ill), "ill", push.name):
+            push.process.wait()
+        fleet.settled()
+
+
 ROUNDS = (
+    start_slowly_after_an_edit,
+    edit_before_a_dependency_is_there,
+    return_in_an_outage,
+    stop_in_a_wave,
+    stop_at_a_blip,
     kill_the_pusher,
     kill_a_follower,
     kill_the_leader,

@@ -24,7 +24,7 @@ def test_a_preview_shows_lines_and_writes_nothing_and_apply_shows_only_names(pus
     push("--apply")
     write(folder, {"nginx/site.conf": b"listen 80;\nroot /secret;\n"})
     assert "    -root /a;\n    +root /secret;\n" in push()
-    assert push("--apply") == "set /shop/nginx/site.conf\npushed to /shop in one txn\n"
+    assert push("--apply") == "set /shop/nginx/site.conf\nwritten without a trial\npushed to /shop in one txn\n"
     assert push("--apply") == "nothing differs\n"
 
 

@@ -169,7 +169,7 @@ def test_a_lock_on_a_file_does_not_block_a_push(push, program, folder, flags):
     write(folder, {"limit": b"6"})
     with program.Lock("/shop/limit"):
         said = push("--apply", "--overwrite", "0x7fffffffffff", *flags)
-    assert said == "set /shop/limit\npushed to /shop in one txn\n"
+    assert said == "set /shop/limit\nwritten without a trial\npushed to /shop in one txn\n"
 
 
 def test_a_file_that_becomes_a_folder_is_marked_at_any_depth(push, program, folder):

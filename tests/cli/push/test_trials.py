@@ -29,7 +29,7 @@ def test_nginx_gets_a_good_push_in_waves_and_a_bad_one_stops_at_the_check_or_the
     def deploy(text):
         return fleet.push({"site.conf": text}, "--label", text)
 
-    deploy("good").ends(0, "nobody has tried /shop/app/site.conf", "this replaces one, from ")
+    deploy("good").ends(0, "written without a trial", "this replaces one, from ")
     followers = fleet.follow(3)
     all_serve(followers, "good")
 
@@ -44,6 +44,7 @@ def test_nginx_gets_a_good_push_in_waves_and_a_bad_one_stops_at_the_check_or_the
     said = deploy("better").ends(0, "checking on 3 hosts", "this replaces good", "applied by 3 followers")
     assert said.count("trying on") == 3
     assert "nobody has tried" not in said
+    assert "without a trial" not in said
     assert [each.ran.count("better") for each in followers] == [1, 1, 1]
     all_serve(followers, "better")
     assert fleet.zkstore("hosts", "/shop/app", user="watcher").ends(0).count("better") == 3
@@ -63,17 +64,36 @@ def test_if_the_last_host_fails_all_are_back_before_push_ends_and_json_tells_of_
 
 
 @with_nginx
-def test_ctrl_c_writes_nothing_and_the_next_push_may_follow_at_once(fleet):
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+def test_a_signal_writes_nothing_and_the_next_push_may_follow_at_once(fleet, number):
     followers = fleet.follow(2)
     push, first = held_in_first_wave(fleet, followers, "v2")
     all_serve([first], "v2")
-    push.signal(signal.SIGINT)
+    push.signal(number)
     push.ends(130, "interrupted; no file was written, and the hosts go back")
     assert (fleet.stored(), fleet.admin.get_children("/hosts/trials")) == ("v1", [])
     again = fleet.push({"site.conf": "v3"}).says("checking on")
     first.release()
     again.ends(0, "applied by 2")
     all_serve(followers, "v3")
+
+
+@with_nginx
+@pytest.mark.parametrize("options", [(), ("--at-once",)])
+def test_a_push_of_the_stored_files_reaches_the_hosts_that_went_back_from_them(fleet, options):
+    followers = fleet.follow(2, then="test -e ../up || ! grep -q v2 live/site.conf")
+    fleet.admin.set("/shop/app/site.conf", f"{nginx.site('v2')}\n".encode())
+    wait_until(lambda: all("went back" in each.problem for each in fleet.reports()))
+    fleet.push({"site.conf": "v2"}).ends(1, "no file was written")
+    (fleet.home / "up").touch()
+    fleet.push({"site.conf": "v2"}, *options, "--wait", "2").ends(0, "applied by 2")
+    all_serve(followers, "v2")
+
+
+def test_a_push_says_that_it_removes_a_group_and_the_next_that_it_had_no_trial(fleet):
+    fleet.push({}, "--no-listing").ends(0, "removes the group of /shop/app")
+    said = fleet.push({"site.conf": "v2"}, "--overwrite", "0x7fffffffffff", "--json").ends(0, "written without a trial")
+    assert json.loads(said[said.index("{\n") :])["untried"] == ["/shop/app/site.conf"]
 
 
 def test_a_push_whose_record_is_gone_writes_nothing(fleet):

@@ -84,6 +84,23 @@ def test_the_hosts_of_a_killed_pusher_go_back_and_the_others_never_move(fleet):
 
 
 @with_nginx
+@pytest.mark.parametrize("is_repeated", [False, True])
+def test_after_a_signal_the_hosts_go_back_in_waves_and_after_a_second_at_once(fleet, is_repeated):
+    followers = fleet.follow(3)
+    push, first, second = held_in_second_wave(fleet, followers)
+    push.signal(signal.SIGTERM)
+    push.says("no file was written")
+    wait_until(lambda: len(fleet.admin.get_children("/hosts/trials")) == 4)  # the record, the offer, and two turns
+    assert first.ran == ["v1", "v2"]
+    if is_repeated:
+        push.signal(signal.SIGINT)
+        all_serve([first], "v1")
+    second.release()
+    push.ends(130, "interrupted")
+    all_serve(followers, "v1")
+
+
+@with_nginx
 def test_no_host_goes_back_if_the_pusher_is_killed_at_its_commit(fleet):
     followers = fleet.follow(2)
     push, _, second = held_in_second_wave(fleet, followers)

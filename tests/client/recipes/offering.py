@@ -8,7 +8,7 @@ from zkstore.deploy.formats.trials import Change, Record, TrialTurn
 from zkstore.model.text_paths import ancestors
 
 
-async def push(client, top, files, label=None):
+async def push(client, top, files, label=None, *, names_hosts=True):
     """Write a folder without subfolders, whose hosts report in /hosts."""
     txn, old = client.transaction(), await client.exists(top)
     if old is None:
@@ -16,7 +16,8 @@ async def push(client, top, files, label=None):
     for name, data in files.items():
         path = f"{top}/{name}"
         txn.set(path, data) if await client.exists(path) else txn.create(path, data)
-    header = Header.after_write(old)._replace(label=label, group=f"{client._chroot.prefix}/hosts")
+    group = f"{client._chroot.prefix}/hosts" if names_hosts else None
+    header = Header.after_write(old)._replace(label=label, group=group)
     await txn.set(top, listing.encode_version_2(dict.fromkeys(files, listing.NO_MARK), header)).commit()
 
 

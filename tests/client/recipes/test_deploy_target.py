@@ -252,10 +252,9 @@ def test_a_file_has_the_version_of_its_folder_only_while_it_is_unchanged(shared)
         async with clients(shared.address) as (writer, reader, _), running(reader, "/t/a") as target:
             await push(writer, "/t", {"a": b"1"}, "one")
             state = {"/t/a": await writer.get("/t/a")}
-            assert (await target.read_version(state)).label == "one"
+            assert (await target.read_listings(state)).version_at("/t/a").label == "one"
             await push(writer, "/t", {"a": b"2"}, "two")
-            assert await target.read_version(state) is None
-            assert target.parent_has_listing
+            assert await target.read_listings(state) is None
 
     run(main, "trio")
 
@@ -265,8 +264,8 @@ def test_a_file_that_was_never_pushed_sees_the_listing_of_its_folder(shared):
         async with clients(shared.address) as (writer, reader, _), running(reader, "/t/own") as target:
             await push(writer, "/t", {"a": b"1"}, "one")
             await writer.create("/t/own", b"1")
-            assert await target.read_version({"/t/own": await writer.get("/t/own")}) is None
-            assert target.parent_has_listing
+            listings = await target.read_listings({"/t/own": await writer.get("/t/own")})
+            assert (listings.version_at("/t/own"), listings.has_any_in("/t")) == (None, True)
 
     run(main, "trio")
 
@@ -279,8 +278,8 @@ def test_a_file_sees_no_listing_if_its_folder_is_closed_or_has_none(shared, is_c
         async with clients(shared.address) as (writer, reader, _), running(reader, "/t/a") as target:
             await push(writer, "/t", {"a": b"1"}, "one")
             await (writer.set_acl("/t", unreadable) if is_closed else writer.set("/t", b""))
-            assert await target.read_version({"/t/a": await writer.get("/t/a")}) is None
-            assert not target.parent_has_listing
+            listings = await target.read_listings({"/t/a": await writer.get("/t/a")})
+            assert (listings.version_at("/t/a"), listings.has_any_in("/t")) == (None, False)
 
     run(main, "trio")
 

@@ -28,7 +28,9 @@ def quick_retries(monkeypatch: pytest.MonkeyPatch) -> None:
     # The tests that count health checks, or let one fail, must not depend on their speed. Others shorten these.
     for name in ("REPEAT_S", "REPEAT_SOON_S"):
         monkeypatch.setattr(applier_states, name, 1000)
-    monkeypatch.setattr(probation, "PATIENCE_S", 1000)
+    for name in ("PATIENCE_S", "WAIT_S_MIN"):
+        monkeypatch.setattr(probation, name, 1000)
+    monkeypatch.setattr(probation, "WAIT_S_MAX", 2000)
     monkeypatch.setattr(mirror_sources, "_ACL_INTERVAL_S", 0.05)
 
 

@@ -12,6 +12,7 @@ import pytest
 from tests.client.recipes.mirror_servers import CLOSED, address, apache, clients, kind, shared  # noqa: F401
 from tests.client.recipes.mirror_steps import run
 from tests.deploy.follow.followers import follower, quick_retries  # noqa: F401
+from tests.deploy.formats.deploy_trees import file, folder
 from tests.waiting import until
 from zkstore.client import OPEN_ACL, READ_ACL, Acl, Client, connect, digest_acl
 from zkstore.client.recipes.deploy_target import DeployTarget
@@ -20,7 +21,7 @@ from zkstore.deploy.follow import versions as versions_
 from zkstore.deploy.follow.programs import KilledError
 from zkstore.deploy.follow.versions import Versions
 from zkstore.deploy.formats import listing
-from zkstore.deploy.formats.pushed_versions import PushedVersion
+from zkstore.deploy.formats.pushed_versions import Listings, PushedVersion
 from zkstore.errors import NoAuthError
 from zkstore.model.acl import CREATE, DELETE, READ
 from zkstore.model.public import public_perms
@@ -414,12 +415,12 @@ def test_a_follower_waits_for_its_server_and_outlives_its_session(
 def test_a_version_that_no_server_has_told_in_time_is_read_again_in_the_next_session(
     zk_server: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    versions = [None, PushedVersion("v1")]
+    answers = [None, Listings({"/": folder("t", 2**40, "v1"), "/t": file(1)})]
 
-    async def read_version(*_: object) -> PushedVersion | None:
-        return versions.pop(0)
+    async def read_listings(*_: object) -> Listings | None:
+        return answers.pop(0)
 
-    monkeypatch.setattr(DeployTarget, "read_version", read_version)
+    monkeypatch.setattr(DeployTarget, "read_listings", read_listings)
 
     async def main() -> None:
         async with connect(zk_server.address) as writer, connect(zk_server.address, renew_session=True) as reader:

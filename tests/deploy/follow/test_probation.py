@@ -1,5 +1,8 @@
 """When a host goes back from the files of PATH, and when it tries them again."""
 
+from itertools import pairwise
+from random import Random
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -13,31 +16,34 @@ ONE, TWO = PushedVersion("one", 1), PushedVersion("two", 2)
 class Host:
     """A host with one file, which makes an attempt each second. It fails on the values in `bad`."""
 
-    def __init__(self, *, is_file=False, good=None, path="good", pushed=ONE):
-        self.probation = Probation(good, is_file=is_file)
+    def __init__(self, *, is_file=False, good=None, path="good", pushed=ONE, seed=0):
+        self.probation = Probation(good, is_file=is_file, random=Random(seed))
         self.now_s, self.loads, self.bad = 0, [], {"bad"}
         self.check_s = 0  # how long its health check takes to fail
         self.starts_again_s = 0  # until when its command fails on good files
-        self.has_listing = True
+        self.start_s = 0  # how long its service takes to start
+        self.loaded_at_s = []
+        self.has_listing = self.names_hosts = True
         self.write(path, pushed)
 
-    def write(self, value, pushed=ONE, seconds=20):
+    def write(self, value, pushed=ONE, seconds=6):
         self.path = Release({b"a": value.encode()}, pushed)
         return self.wait(seconds)
 
-    def wait(self, seconds=20):
+    def wait(self, seconds=6):
         """Return what it has loaded since the last call."""
         count = len(self.loads)
         for _ in range(seconds):
             self.now_s += 1
-            self.probation.note_path(self.path, has_listing=self.has_listing)
+            self.probation.note_path(self.path, has_listing=self.has_listing, names_hosts=self.names_hosts)
             live = self.probation.fallback or self.path
             if self.loads[-1:] != [value := live.files[b"a"].decode()]:
                 self.loads.append(value)
+                self.loaded_at_s.append(self.now_s)
             if value not in self.bad and self.now_s < self.starts_again_s:
                 self.probation.note_result(live, "it cannot start", self.now_s, checked_at_s=None)
             else:
-                problem = "it fails" if value in self.bad else ""
+                problem = "it fails" if value in self.bad or self.now_s < self.loaded_at_s[-1] + self.start_s else ""
                 self.probation.note_result(live, problem, self.now_s, checked_at_s=self.now_s - self.check_s)
         return self.loads[count:]
 
@@ -79,15 +85,15 @@ def test_the_loss_of_a_listing_alone_does_not_make_a_failed_edit_final():
     assert host.write("bad", None) == []
 
 
-def test_a_new_label_alone_does_not_make_a_failed_edit_final():
+def test_a_push_that_only_brings_a_label_ends_the_wait_but_does_not_make_a_failed_edit_final():
     host = Host()
-    assert (host.write("bad"), host.write("bad", ONE._replace(label="new"))) == (["bad", "good"], [])
+    assert (host.write("bad"), host.write("bad", ONE._replace(label="new"))) == (["bad", "good"],) * 2
 
 
 def test_a_write_that_changes_no_file_is_no_reason_to_try_again_even_if_its_version_is_unknown():
     host = Host()
     host.write("bad")
-    assert host.write("bad", None) + host.write("bad", ONE._replace(is_edited=True)) == []
+    assert host.write("bad", None, 3) + host.write("bad", ONE._replace(is_edited=True), 3) == []
 
 
 @pytest.mark.parametrize(("is_edited", "loads"), [(True, ["bad", "good"]), (False, ["bad"])])
@@ -105,7 +111,7 @@ def test_a_check_that_has_waited_for_long_need_not_fail_twice():
 def test_a_host_waits_for_a_supervisor_that_refuses_to_restart_at_once(refused_s, loads):
     host = Host()
     host.starts_again_s = host.now_s + refused_s
-    assert host.write("bad", seconds=60) == loads
+    assert host.write("bad", seconds=min(refused_s + 5, 40)) == loads
 
 
 def test_edits_that_keep_coming_do_not_hide_a_failure():
@@ -133,10 +139,10 @@ def test_a_host_that_was_not_well_keeps_an_edit():
     assert host.wait() + host.write("bad") == ["bad"]
 
 
-def test_a_host_that_fails_on_its_old_files_too_ends_on_the_edit():
+def test_a_host_that_fails_on_its_old_files_too_returns_to_the_edit():
     host = Host()
     host.bad.add("good")
-    assert host.write("bad") == ["bad", "good", "bad"]
+    assert host.write("bad", seconds=15) == ["bad", "good", "bad"]
 
 
 def test_a_host_takes_an_early_password_once_the_old_one_fails():
@@ -146,14 +152,76 @@ def test_a_host_takes_an_early_password_once_the_old_one_fails():
     assert host.wait() == ["bad"]
 
 
-def test_each_outage_makes_a_host_try_the_edit_once_and_return():
+def stays_s(host, value):
+    """Return how long the host has stayed on a value each time."""
+    return [
+        end - start for load, (start, end) in zip(host.loads, pairwise(host.loaded_at_s), strict=False) if load == value
+    ]
+
+
+@pytest.mark.parametrize(("bad", "waits_on", "tries"), [({"bad"}, "good", "bad"), ({"bad", "good"}, "bad", "good")])
+def test_the_waits_double_up_to_a_quarter_of_an_hour(bad, waits_on, tries):
+    host = Host()
+    host.bad = bad
+    host.write("bad", seconds=10_000)
+    waits_s = stays_s(host, waits_on)[1:]
+    for wait_s, least_s in zip(waits_s, [10, 20, 40, 80, 160, 320] + [450] * len(waits_s), strict=False):
+        assert least_s <= wait_s <= 2 * least_s + 2
+    assert len(waits_s) > 10
+    assert max(stays_s(host, tries)[1:]) == 4
+
+
+def test_hosts_do_not_try_an_edit_again_in_step():
+    hosts = [Host(seed=seed) for seed in range(20)]
+    for host in hosts:
+        host.write("bad", seconds=30)
+    assert len({host.loaded_at_s[3] for host in hosts}) > 5
+
+
+def test_a_short_outage_never_leaves_a_host_on_a_bad_edit_for_long():
+    host = Host()
+    host.write("bad", seconds=5000)
+    for _ in range(10):
+        host.bad.add("good")
+        host.wait(8)
+        host.bad.remove("good")
+        host.wait(100)
+    assert 10 <= max(stays_s(host, "bad")) <= 22
+
+
+def test_blips_on_the_good_files_do_not_put_off_the_next_try():
     host = Host()
     host.write("bad")
-    for _ in range(2):
-        host.bad.add("good")
-        assert host.wait(100) == ["bad", "good"]
-        host.bad.remove("good")
-        assert host.wait() == []
+    for _ in range(11):
+        for host.bad in ({"good"}, set()):
+            host.wait(1)
+    assert host.loads == ["good", "bad", "good", "bad"]
+
+
+def test_a_host_tries_no_edit_during_a_trial_or_right_after_it():
+    host = Host()
+    host.write("bad")
+    for _ in range(100):
+        host.probation.postpone_edit(host.now_s)
+        assert host.wait(1) == []
+    assert (host.wait(8), host.wait(13)[:1]) == ([], ["bad"])
+
+
+def test_a_failing_edit_is_no_excuse_in_a_trial_unless_the_good_files_have_failed_too():
+    host = Host()
+    host.bad.add("good")
+    host.write("bad", seconds=2)
+    assert host.probation.is_going_back
+    host.wait(10)
+    assert not host.probation.is_going_back
+
+
+def test_a_push_to_a_path_that_names_no_hosts_is_an_edit():
+    host = Host()
+    host.names_hosts = False
+    assert host.write("bad", TWO) == ["bad", "good"]
+    host.names_hosts = True  # Naming them tries nothing.
+    assert host.write("bad", TWO) == []
 
 
 def test_a_restart_tries_the_edit_again_and_knows_a_push_that_it_has_missed():
@@ -161,7 +229,10 @@ def test_a_restart_tries_the_edit_again_and_knows_a_push_that_it_has_missed():
     assert Host(good=Release({b"a": b"good"}, PushedVersion("earlier", 0)), path="bad").loads == ["bad"]
 
 
-@given(st.lists(st.tuples(st.sampled_from(["good", "better", "bad", "worse"]), st.integers(1, 10))))
+VALUES = st.sampled_from(["good", "better", "bad", "worse"])
+
+
+@given(st.lists(st.tuples(VALUES, st.integers(1, 10))))
 def test_after_any_edits_a_host_is_well_and_runs_the_last_one_unless_that_is_bad(edits):
     host = Host()
     host.bad.add("worse")
@@ -169,5 +240,16 @@ def test_after_any_edits_a_host_is_well_and_runs_the_last_one_unless_that_is_bad
         host.write(value, seconds=seconds)
     host.wait()
     last = host.path.files[b"a"].decode()
-    assert host.loads[-1] not in host.bad
     assert host.loads[-1] == last or last in host.bad
+    assert {*host.loads[-1:], *host.wait(4)} - host.bad  # It may be trying a bad one again.
+
+
+@given(st.lists(st.tuples(VALUES, st.sets(VALUES), st.integers(1, 300)), min_size=1), st.integers(0, 60), st.data())
+def test_whatever_came_before_a_host_ends_on_the_stored_files_once_they_work(days, start_s, data):
+    host = Host(seed=data.draw(st.integers()))
+    host.start_s = start_s
+    for value, host.bad, seconds in days:
+        host.write(value, seconds=seconds)
+    host.bad = data.draw(st.sets(VALUES)) - {value}
+    host.wait(1200)
+    assert (host.loads[-1], host.wait(1000), host.probation.good) == (value, [], host.path)

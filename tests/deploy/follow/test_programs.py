@@ -23,4 +23,4 @@ def test_a_slow_program_is_logged_once_and_may_end(tmp_path: Path, monkeypatch: 
         await programs.run("the command", command, folder=tmp_path, limit_s=300, say=say)
 
     anyio.run(main)
-    assert said == ["the command has run for 0.01 s; newer states wait until it ends, at most 300 s"]
+    assert said == ["the command has run for 0.01 s, and may take 300 s"]

@@ -6,7 +6,7 @@ import signal
 import subprocess
 import sys
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from pathlib import Path
 from typing import Any
 
@@ -261,6 +261,69 @@ def test_a_host_keeps_a_push_without_listings(
             await host.writer.transaction().set("/t", b"").set("/t/a", b"bad-health").commit()
             await until(lambda: host.ran("health").count("bad-health") > 10)
             assert (host.has(), host.ran()) == ("bad-health", ["1", "bad-health"])
+
+    run(main, "asyncio")
+
+
+@pytest.mark.parametrize("options", [{}, {"path": "/t/a", "is_file": True}])
+def test_a_host_goes_back_from_a_push_that_names_no_hosts_and_takes_it_once_it_works(
+    shared: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, options: dict[str, Any]
+) -> None:
+    monkeypatch.setattr(probation, "PATIENCE_S", 0.05)
+    monkeypatch.setattr(probation, "WAIT_S_MIN", 0.05)
+    health = f"test -e {tmp_path}/up || grep -q 1 {tmp_path}/live/a"
+
+    async def main() -> None:
+        async with host_of(shared.address, tmp_path) as host, host.following(health=health, **options):
+            await offering.push(host.writer, "/t", {"a": b"2", "b": b"1"}, "two", names_hosts=False)
+            await until(lambda: host.ran()[:5] == ["1", "2", "1", "2", "1"], lambda: host.said)
+            (tmp_path / "up").touch()
+            await host.report(lambda report: not report.problem and report.runs.label == "two")
+            assert host.has() == "2"
+
+    run(main, "asyncio")
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_new_files_cut_a_health_check_short(
+    shared: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, restarts: bool
+) -> None:
+    monkeypatch.setattr(znode_tracker, "_GRACE_S_MIN", 0.01)
+
+    async def main() -> None:
+        async with host_of(shared.address, tmp_path) as host, AsyncExitStack() as stack:
+            await stack.enter_async_context(host.following())
+            await host.writer.set("/t/a", b"slow-health")
+            await until(lambda: "slow-health" in host.ran("health"))
+            if restarts:
+                await stack.aclose()
+                programs = {"health": host.line("health"), "command": ["sh", "-c", host.line("command")]}
+                await stack.enter_async_context(
+                    follower(host.writer, host.reader, tmp_path, group="/hosts", **programs)
+                )
+                await until(lambda: host.ran("health").count("slow-health") == 2)
+            zxid = (await host.writer.set("/t/a", b"2")).mzxid
+            assert not (await host.report(lambda report: report.zxid >= zxid)).problem
+            assert host.ran() == ["1", "slow-health", "2"]
+
+    run(main, "asyncio")
+
+
+def test_a_busy_file_does_not_keep_a_slow_health_check_from_ending(
+    shared: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(znode_tracker, "_GRACE_S_MIN", 0.01)
+
+    async def main() -> None:
+        async with host_of(shared.address, tmp_path) as host, host.following(health="sleep 0.2"):
+            first_zxid = (await host.report()).zxid
+
+            async def has_reported() -> bool:
+                await host.writer.set("/t/b", os.urandom(8))
+                return (await host.report()).zxid > first_zxid
+
+            await until(has_reported)
+            assert not (await host.report()).problem
 
     run(main, "asyncio")
 

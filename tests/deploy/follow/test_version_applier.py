@@ -49,6 +49,7 @@ class Machine:
 
 async def apply(applier, value):
     await applier.update({b"a": value}, "a state")
+    await applier.check_inherited()
     await applier.run_command()
     await applier.check_health()
 

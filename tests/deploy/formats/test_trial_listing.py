@@ -120,19 +120,16 @@ def test_under_a_listing_that_was_put_back_only_a_digest_shows_a_file_to_be_push
     assert [Listings(tree).version_at(path).is_edited for path in tree] == [True, False, True]
 
 
-@pytest.mark.parametrize(("edit", "is_only_restored"), [(None, True), ("/a/x", False), ("/a/new", False)])
-def test_a_listing_that_was_put_back_is_told_from_a_later_edit(edit, is_only_restored):
+@pytest.mark.parametrize(("top_zxid", "names_hosts"), [(4, True), (5, True), (6, False)])
+def test_the_last_push_names_hosts_if_any_listing_that_it_wrote_does(top_zxid, names_hosts):
+    tree = {"/a": folder("b", top_zxid), "/a/b": folder("x", 5, group="/hosts"), "/a/b/x": file(5)}
+    assert [Listings(tree).names_hosts(path) for path in tree] == [names_hosts, True, True]
+
+
+def test_a_listing_that_was_put_back_counts_as_edited():
     data, _ = folder("xy", 5, "one")
     tree = {"/a": (data, stat(9, version=3, children=2)), "/a/x": file(9), "/a/y": file(5)}
-    if edit:
-        tree[edit] = file(10)
-    assert Listings(tree).version_at("/a").is_edited
-    assert Listings(tree).is_only_restored("/a") == is_only_restored
-
-
-def test_neither_a_push_nor_its_edit_is_restored(tree):
-    tree["/shop/b/y"] = file(30)
-    assert not any(map(Listings(tree).is_only_restored, tree))
+    assert Listings(tree).version_at("/a").text == "one (edited)"
 
 
 def test_an_edit_shows_in_the_versions_that_have_its_file(tree):

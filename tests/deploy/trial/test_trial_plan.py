@@ -178,6 +178,52 @@ def test_a_host_that_has_passed_still_stops_the_trial_if_it_takes_that_back_or_l
     assert fleet.decide() == Stop(["a: why", "b has left the group in its trial"])
 
 
+@pytest.mark.parametrize(("count", "decision"), [(1, Commit()), (2, Stop(["only 1 of 2 hosts remain"]))])
+def test_a_host_may_leave_after_it_has_passed_if_enough_remain(count, decision):
+    fleet = Fleet(target("a"), target("b"), count=count)
+    for _ in range(3):
+        fleet.pass_round()
+    del fleet.targets["a"]
+    assert fleet.decide() == decision
+
+
+@given(st.integers(1, 40), st.integers(1, 8), st.data())
+def test_after_a_stop_failing_hosts_go_back_at_once_and_the_others_wave_by_wave(count, rounds, data):
+    fleet = Fleet(*(target(f"h{n}") for n in range(count)))
+    for _ in range(1 + rounds):
+        for each in getattr(fleet.decide(), "targets", []):
+            fleet.answer(each.id)
+    waves = [{each.id for each in wave} for wave in fleet.rounds.waves]
+    holding, returning, failed = set().union(*waves), set(), set()
+    while (due := fleet.rounds.next_to_go_back(fleet.targets)) is not None:
+        ids = {each.id for each in due}
+        assert holding & failed <= ids <= holding
+        if ids - failed:
+            assert (returning, ids) == (set(), next(wave & holding for wave in reversed(waves) if wave & holding))
+        holding, returning = holding - ids, returning | ids
+        name = data.draw(st.sampled_from(sorted(holding | returning)))
+        if name in holding:
+            fleet.answer(name, Verdict.FAILED)
+            failed.add(name)
+        else:
+            fleet.set_answer(name, None)
+            returning.remove(name)
+    assert not holding
+
+
+def test_a_host_that_does_not_come_back_holds_up_the_next_wave_only_once():
+    fleet = Fleet(*map(target, "abc"))
+    for _ in range(4):
+        fleet.pass_round()
+
+    def names(**options):
+        return [each.id for each in fleet.rounds.next_to_go_back(fleet.targets, **options)]
+
+    assert (names(), names(), names(is_overdue=True), names()) == (["c"], [], ["b"], [])
+    fleet.set_answer("b", None)
+    assert names() == ["a"]
+
+
 def test_a_latecomer_gets_no_turn_but_counts():
     fleet = Fleet(target("a"), target("b"), count=2)
     fleet.pass_round()

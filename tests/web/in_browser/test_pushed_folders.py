@@ -96,7 +96,7 @@ def test_hosts_tell_an_undo_from_an_edit_and_show_at_a_new_file(
     confirm(page, "Make 31 writes")
     report()
     page.get_by_role("tab", name="Value").click()
-    expect(page.locator(".hosts td")).to_have_text(["web1", top, "current", "v1 (restored, unverified)", ""])
+    expect(page.locator(".hosts td")).to_have_text(["web1", top, "current", "v1 (edited)", ""])
 
     page.get_by_role("button", name="New").click()
     page.get_by_role("textbox", name="Name").fill("added")

@@ -23,7 +23,7 @@ from zkstore.client.recipes.protected import RecipeClient, in_any_session, retry
 from zkstore.client.recipes.report_group import MissingGroupError, ReportZnode
 from zkstore.client.session_lease import SessionLease
 from zkstore.client.transaction import in_batches
-from zkstore.deploy.formats import listing, trial_listing, trials
+from zkstore.deploy.formats import trial_listing, trials
 from zkstore.deploy.formats.pushed_versions import Listings, PushedVersion, Znodes
 from zkstore.deploy.formats.reports import Answer, Kind, Report, Verdict
 from zkstore.deploy.formats.trials import Change, Record, TrialTurn
@@ -97,8 +97,6 @@ class DeployTarget:
     Attributes:
         report: the newest report, which the servers may not have yet.
         turn: the target's turn, or None. It stays as it is while no server answers.
-        parent_has_listing: False if `read_version` has found that the path's parent has no listing, or is unreadable.
-            It stays as it is while no server answers.
         moved: notified when `turn` changes, and when the servers store or refuse a report.
     """
 
@@ -113,7 +111,6 @@ class DeployTarget:
         on_server = self._chroot.to_server(path).decode()
         self.report = Report(on_server, 0, "", socket.gethostname(), secrets.token_hex(8), kind, folder)
         self.turn: OwnTurn | None = None
-        self.parent_has_listing = True
         self.moved = Notifier()
         self._is_stored = False
         self._refusal = ""
@@ -198,32 +195,28 @@ class DeployTarget:
                 self.moved.notify()
                 await anyio.sleep_forever()
 
-    async def read_version(self, znodes: Znodes) -> PushedVersion | None:
-        """Return the version of a state of the path, for `note_runs`. Call this before you apply the state.
+    async def read_listings(self, znodes: Znodes) -> Listings | None:
+        """Return the listings that tell the version of a state of the path. Call this before you apply the state.
 
-        A pushed folder needs no request. A file's version is in its parent's listing. It is None if that is unreadable,
-        if the file has changed again, or if no server answers within a second.
+        A pushed folder needs no request. A file's version is in its parent's listing, if that is readable. The result
+        is None if the file has changed again, or if no server answers within a second.
         """
-        path = self._path
-        found = Listings(znodes).version_at(path)
-        if found is not None or path not in znodes or path == "/":
-            return found
+        path, own = self._path, Listings(znodes)
+        if own.version_at(path) is not None or path not in znodes or path == "/":
+            return own
 
-        async def read(ops: Operations) -> PushedVersion | None:
-            parent = await ops.get(parent_of(path))
-            parent_data, _ = parent
-            self.parent_has_listing = listing.header_in(parent_data) is not None
-            now = await ops.exists(path) if self.parent_has_listing else None
-            _, stat = znodes[path]
-            if now is None or now.mzxid != stat.mzxid:
-                return None
-            return Listings({parent_of(path): parent, path: znodes[path]}).version_at(path)
+        async def read(ops: Operations) -> Listings | None:
+            found = Listings({**znodes, parent_of(path): await ops.get(parent_of(path))})
+            if found.version_at(path) is None:
+                return found
+            now = await ops.exists(path)
+            return found if now and now.mzxid == znodes[path][1].mzxid else None
 
         with anyio.move_on_after(_VERSION_WAIT_S), suppress(ClientError, RequestError):
             try:
                 return await in_any_session(self._client, lambda ops: retry(partial(read, ops)))
             except NoAuthError:
-                self.parent_has_listing = False
+                return own
         return None
 
     # --- the turn ---------------------------------------------------------------------------------

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import AsyncExitStack
+from random import Random
 from typing import Final, NamedTuple
 
 import anyio
@@ -68,7 +69,7 @@ class FolderFollower:
         await self._reporter.adopt()
         probation = None
         if self._target is not None and self._task.programs.health is not None:
-            probation = Probation(await self._reporter.read_good(), is_file=self._task.is_file)
+            probation = Probation(await self._reporter.read_good(), is_file=self._task.is_file, random=Random())
         async with anyio.create_task_group() as tasks, AsyncExitStack() as stack:
             tasks.start_soon(self._applier.keep_clean)
             if self._target is not None:

@@ -46,7 +46,7 @@ async def run(
                 with anyio.move_on_after(_SLOW_S) as slow:
                     await process.wait()
                 if slow.cancelled_caught and say:
-                    say(f"{what} has run for {_SLOW_S:g} s; newer states wait until it ends, at most {limit_s:g} s")
+                    say(f"{what} has run for {_SLOW_S:g} s, and may take {limit_s:g} s")
                 status = await process.wait()
         except TimeoutError:
             raise KilledError(f"{what} was killed, because it ran for {limit_s:g} s (see --kill-after)") from None

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Final
 lazy import json
 
 from anyio.to_thread import run_sync as in_thread
@@ -18,10 +17,8 @@ from zkstore.deploy.follow.versions import Versions
 from zkstore.errors import StorageError
 lazy from zkstore.client.recipes.deploy_target import DeployTarget
 lazy from zkstore.deploy.formats.json_values import fields_of
-lazy from zkstore.deploy.formats.pushed_versions import PushedVersion
-lazy from zkstore.deploy.formats.reports import newest_zxid
-
-WENT_BACK: Final = "it went back to its last good files, because after an edit"
+lazy from zkstore.deploy.formats.pushed_versions import Listings, PushedVersion
+lazy from zkstore.deploy.formats.reports import WENT_BACK, newest_zxid
 
 
 class Reporter:
@@ -39,7 +36,7 @@ class Reporter:
         self._applier = applier
         self._say = say
         self._problem = ""
-        self._last_read: tuple[Reading, PushedVersion | None] | None = None
+        self._last_read: tuple[Reading, Listings | None] | None = None
         self.pushed: PushedVersion | None = None
 
     # --- results ----------------------------------------------------------------------------------
@@ -70,23 +67,18 @@ class Reporter:
         if problem == self._applier.killed:
             return "it runs again after the next switch"
         if problem.startswith(WENT_BACK):
-            return "it tries again when the files change, or a push comes"
+            return "it tries the stored files again later, and when they change or a push comes"
         return "still trying"
 
     # --- the version that the host runs -----------------------------------------------------------
 
-    async def version_of(self, reading: Reading) -> PushedVersion | None:
-        """Return the version of a state. That may need requests, so a repeated attempt reuses the result."""
+    async def listings_of(self, reading: Reading) -> Listings | None:
+        """Return the listings of a state, if known. That may need requests, so a repeated attempt reuses them."""
         if self._target is None:
             return None
         if self._last_read is None or self._last_read[0] is not reading:
-            self._last_read = reading, await self._target.read_version(reading.snapshot.znodes)
+            self._last_read = reading, await self._target.read_listings(reading.snapshot.znodes)
         return self._last_read[1]
-
-    @property
-    def parent_has_listing(self) -> bool:
-        """Whether the parent of PATH has a listing, as far as `version_of` has found out."""
-        return self._target is not None and self._target.parent_has_listing
 
     async def adopt(self) -> None:
         """Report the version that an earlier follower has run. If this one refuses PATH, nothing else tells."""

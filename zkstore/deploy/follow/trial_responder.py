@@ -10,12 +10,12 @@ from zkstore.client import Client
 from zkstore.client.recipes.deploy_target import AbstainError, ClosedOfferError, DeployTarget, Offer, OwnTurn
 from zkstore.client.session_lease import SessionLease
 from zkstore.deploy.follow.contents import IS_MISSING, Offered
-from zkstore.deploy.follow.reporter import WENT_BACK, Reporter
+from zkstore.deploy.follow.reporter import Reporter
 from zkstore.deploy.follow.responder_states import TABLE, Action, Event, State
 from zkstore.deploy.follow.version_applier import Applier
 from zkstore.deploy.follow.znode_tracker import Tracker
 from zkstore.deploy.formats.pushed_versions import PushedVersion
-from zkstore.deploy.formats.reports import Verdict
+from zkstore.deploy.formats.reports import WENT_BACK, Verdict
 from zkstore.deploy.formats.trials import Change, TrialStep
 
 _SESSION_LOST: Final = "it has lost its session"
@@ -138,7 +138,7 @@ class TrialResponder:
         problem = await self._tracker.apply_path()
         # The service runs on after PATH was deleted. Its own problem would come last.
         only_lacks_path = self._applier.files is not None and problem.endswith(IS_MISSING)
-        trial.was_failing = _is_failure(problem) and not only_lacks_path
+        trial.was_failing = _is_failure(problem) and not (only_lacks_path or self._tracker.is_going_back)
         return self._judge(trial, await self._tracker.check(_offered(offer)))
 
     async def _try_offer(self, trial: _JoinedTrial) -> Event:

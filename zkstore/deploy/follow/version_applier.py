@@ -156,14 +156,18 @@ class Applier:
         current = self._versions.current()
         return notes.Ran(current.name if current else "", notes.run_digest(self._programs.command))
 
-    async def run_command(self) -> Outcome:
-        """Run the command, if the live files still need it."""
+    async def check_inherited(self) -> Outcome:
+        """Ask the health check whether the command that an earlier follower has run is enough."""
         if self._state is State.INHERITED and self._has_copy():
             if problem := await self._run_health_check(self._say):
                 self._say(f"the command runs again, because {problem}")
             else:
                 self._say(f"the command has run for {self._versions.folder} already, and the service is well")
             self._note_health(problem)
+        return Outcome()
+
+    async def run_command(self) -> Outcome:
+        """Run the command, if the live files still need it."""
         if self._state is not State.COMMAND_DUE or not self._has_copy():
             return Outcome(self.killed)
         with suppress(OSError):  # This run may fail, or be cut short.

@@ -14,19 +14,24 @@ from zkstore.client.recipes.readings import Reading, Readings
 from zkstore.common.abridging import first_few
 from zkstore.deploy.follow.contents import NO_OFFER, Contents, Offered, UnreadableError, contents_of
 from zkstore.deploy.follow.probation import Probation, Release
-from zkstore.deploy.follow.reporter import WENT_BACK, Reporter
+from zkstore.deploy.follow.reporter import Reporter
 from zkstore.deploy.follow.settling import Settling
 from zkstore.deploy.follow.version_applier import Applier, Outcome
-from zkstore.deploy.formats import listing
 from zkstore.errors import ClientError, RequestError
 from zkstore.model.text_paths import parent_of
 lazy from zkstore.deploy.formats.pushed_versions import PushedVersion
+lazy from zkstore.deploy.formats.reports import WENT_BACK
 
 RETRY_S_MIN: Final = 1
 RETRY_S_MAX: Final = 60
 HEAL_INTERVAL_S: Final = 5.0
 
 _NAMING_S: Final = 1.0
+_GRACE_S_MIN: Final = 2.0
+
+
+class _OutdatedError(Exception):
+    """Newer files have cut a health check short, so the attempt has no result."""
 
 
 async def while_healing[T](wait: Callable[[], Awaitable[T]], heal: Callable[[], Awaitable[object]]) -> T:
@@ -79,8 +84,13 @@ class Tracker:
         self._told_missing: frozenset[str] = frozenset()
         self._retry_s: float = RETRY_S_MIN
         self._retry_at_s = math.inf
+        self._grace_s = _GRACE_S_MIN
         self._waiting = anyio.CancelScope()
         self.is_due = False
+
+    @property
+    def is_going_back(self) -> bool:
+        return self._probation is not None and self._probation.is_going_back
 
     # --- waiting ----------------------------------------------------------------------------------
 
@@ -159,22 +169,26 @@ class Tracker:
 
     async def attempt(self) -> tuple[Reading, str]:
         """Apply the newest state. Return it with the problem."""
-        reading, contents = await self._next_to_apply(NO_OFFER)
+        while True:
+            reading, contents = await self._next_to_apply(NO_OFFER)
+            with suppress(_OutdatedError):
+                return reading, await self._apply(reading, contents)
+
+    async def _apply(self, reading: Reading, contents: Contents | ClientError) -> str:
         is_applied = isinstance(contents, Contents) and contents.files is self._applier.files
         known = self._reporter.pushed if is_applied else None  # It is None too if no server has told it in time.
-        pushed = known or await self._reporter.version_of(reading)
+        path, listings = self._mirror.path, None if known else await self._reporter.listings_of(reading)
+        pushed = listings.version_at(path) if listings else known
         name = f"the state of zxid {reading.snapshot.zxid:#x}"
-        if self._probation is not None:
-            if isinstance(contents, Contents):
-                self._probation.note_path(Release(contents.files, pushed), has_listing=self._has_listing(reading))
-            return reading, await self._apply_on_probation(self._probation, contents, name, pushed)
-        return reading, await self._finish(await self._update(contents, name, pushed))
-
-    def _has_listing(self, reading: Reading) -> bool:
-        """Return whether the host has seen a listing of the path, by which it can tell an edit from a push."""
-        if self._is_file:  # Its listing is in its parent, which the mirror lacks.
-            return self._reporter.parent_has_listing
-        return any(listing.is_listing(each.data) for each in reading.snapshot.znodes.values())
+        if self._probation is None:
+            return await self._finish(await self._update(contents, name, pushed))
+        if isinstance(contents, Contents):
+            self._probation.note_path(
+                Release(contents.files, pushed),
+                has_listing=listings is None or listings.has_any_in(parent_of(path) if self._is_file else path),
+                names_hosts=listings is not None and listings.names_hosts(path),
+            )
+        return await self._apply_on_probation(self._probation, contents, name, pushed)
 
     async def _apply_on_probation(
         self, probation: Probation, contents: Contents | ClientError, name: str, pushed: PushedVersion | None
@@ -186,7 +200,7 @@ class Tracker:
             outcome = await self._update_to(fallback, "its last good files", is_checked=True)
             if not isinstance(contents, Contents):
                 outcome = outcome.then(Outcome(await self._refusal(contents)))
-        if probation.due_s is not None:  # The failure must still be there.
+        if probation.is_failing:  # The failure must still be there.
             self._applier.want_health_check()
         outcome, service = await self._serve(outcome)
         outcome = outcome.then(service)
@@ -194,10 +208,11 @@ class Tracker:
         # A copy that has vanished got no health check.
         if (files := self._applier.files) is not None and not self._applier.needs_healing():
             live, checked_at_s = Release(files, self._reporter.pushed), self._applier.checked_at_s
+            if self._applier.is_in_trial:
+                probation.postpone_edit(anyio.current_time())
             if probation.note_result(live, service.problem, anyio.current_time(), checked_at_s=checked_at_s):
                 self._retry_s, self.is_due = RETRY_S_MIN, True
-            if probation.due_s is not None:
-                self._retry_at_s = min(self._retry_at_s, probation.due_s)
+            self._retry_at_s = min(self._retry_at_s, probation.due_s)
             await self._reporter.note_good(probation.good)
         if probation.fallback is not None and not outcome.problem:
             return f"{WENT_BACK} {probation.reason}"
@@ -211,8 +226,10 @@ class Tracker:
 
     async def apply_with_offer(self, offered: Offered, pushed: PushedVersion) -> str:
         """Apply the newest state as the offered push would leave it. This is not PATH, so the report's zxid stays."""
-        problem = await self._finish(await self._update_to_offer(offered, pushed))
-        self._reporter.note_problem(problem)
+        problem = ""
+        with suppress(_OutdatedError):  # The trial may have ended, so the caller decides what comes next.
+            problem = await self._finish(await self._update_to_offer(offered, pushed))
+            self._reporter.note_problem(problem)
         return problem
 
     async def check(self, offered: Offered) -> str:
@@ -257,9 +274,37 @@ class Tracker:
         # Even if this state was refused, the last good copy may have vanished, or may still need its command.
         if update.problem:
             update = update.then(await self._applier.heal())
+        await self._unless_outdated(self._applier.check_inherited)
         service = await self._applier.run_command()
         await self._reporter.note_runs()
-        return update, service.then(await self._applier.check_health())
+        service = service.then(await self._unless_outdated(self._applier.check_health))
+        self._grace_s = _GRACE_S_MIN
+        return update, service
+
+    async def _unless_outdated(self, check: Callable[[], Awaitable[Outcome]]) -> Outcome:
+        """Run a health check, but raise _OutdatedError if it is slow and PATH has other files by now.
+
+        The next check gets twice the time, or a busy file would keep a slow one from ever ending.
+        """
+
+        async def cancel_at_new_files() -> None:
+            await self._applier.pause()
+            await anyio.sleep(self._grace_s)
+            old = self._computed and self._computed[1].files
+            async for reading in self._readings:
+                self._take(reading)
+                if isinstance(new := self._contents(reading, NO_OFFER), Contents) and new.files != old:
+                    tasks.cancel_scope.cancel()
+
+        outcome = None
+        async with anyio.create_task_group() as tasks:
+            tasks.start_soon(cancel_at_new_files)
+            outcome = await check()
+            tasks.cancel_scope.cancel()
+        if outcome is None:
+            self._grace_s *= 2
+            raise _OutdatedError
+        return outcome
 
     def _plan_retry(self, outcome: Outcome) -> None:
         self._retry_at_s = anyio.current_time() + self._retry_s if outcome.may_pass else math.inf

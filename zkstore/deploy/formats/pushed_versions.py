@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from datetime import UTC, datetime
 from functools import cached_property
-from typing import Final, NamedTuple, override
+from typing import Final, NamedTuple
 
 from zkstore.deploy.formats import listing
 from zkstore.deploy.formats.json_values import encodable
@@ -43,11 +43,6 @@ class PushedVersion(NamedTuple):
         if not name and self.time_ms is not None:
             name = f"{datetime.fromtimestamp(self.time_ms // 1000, UTC):%Y-%m-%dT%H:%M:%SZ}"
         return (name or "unnamed") + (" (edited)" if self.is_edited else "")
-
-    @property
-    def restored_text(self) -> str:
-        """Its name if `Listings.is_only_restored`. The files may have had edits when they were undone or backed up."""
-        return f"{self._replace(is_edited=False).text} (restored, unverified)"
 
     def to_json(self) -> dict[str, object]:
         return {"label": self.label, "time_ms": self.time_ms, "edited": self.is_edited}
@@ -105,17 +100,14 @@ class Listings:
             return _version(header, is_edited=is_edited)
         return None
 
-    def is_only_restored(self, path: str) -> bool:
-        """Return whether a version counts as edited for no other reason than an undo or a restore of its listings."""
-        version = self.version_at(path)
-        if version is None or not version.is_edited:
-            return False
-        trusted = self._trusting.version_at(path)
-        return trusted is not None and not trusted.is_edited
+    def has_any_in(self, top: str) -> bool:
+        return any(is_within(path, top) for path in self._listings)
 
-    @cached_property
-    def _trusting(self) -> Listings:
-        return _TrustingListings(self._znodes)
+    def names_hosts(self, path: str) -> bool:
+        """Return whether the push of `version_at` has written a listing with a group, and so was tried or forced."""
+        headers = self._headers_in(path) or self._headers_in(split(path)[0])
+        last_zxid = self._pushed_zxid(self._last_of(headers)) if headers else None
+        return any(header.group and self._pushed_zxid(folder) == last_zxid for folder, header in headers.items())
 
     def last_zxids(self, top: str) -> tuple[int, int]:
         """Return the last write of a listing at or below `top`, and the last one by a push. A file has its parent's."""
@@ -196,14 +188,6 @@ class Listings:
             return mark != listing.digest_mark(data)
         zxid = self._pushed_zxid(folder)
         return zxid is None or stat.mzxid > zxid
-
-
-class _TrustingListings(Listings):
-    """Takes the txn that has put back a listing for a push."""
-
-    @override
-    def _pushed_zxid(self, folder: str) -> int:
-        return super()._pushed_zxid(folder) or self._stat(folder).mzxid
 
 
 def _version(header: Header, *, is_edited: bool) -> PushedVersion | None:

@@ -61,7 +61,6 @@ class Row(NamedTuple):
         report: None if that znode holds no report; `problem` then says so.
         runs: the version that it runs, if that is known.
         needed_zxid: the zxid that it must report.
-        is_restored: `runs` counts as edited only because of an undo or a restore.
     """
 
     znode: str
@@ -71,7 +70,6 @@ class Row(NamedTuple):
     runs: PushedVersion | None = None
     is_in_trial: bool = False
     needed_zxid: int = 0
-    is_restored: bool = False
 
     @property
     def is_late(self) -> bool:
@@ -80,9 +78,7 @@ class Row(NamedTuple):
     @property
     def version(self) -> str:
         """The name of `runs` for people."""
-        if self.runs is None:
-            return ""
-        return self.runs.restored_text if self.is_restored else self.runs.text
+        return self.runs.text if self.runs else ""
 
     @property
     def state(self) -> ReportState:
@@ -275,7 +271,6 @@ class Subtree:
         self._skipped = set(skipped)
         listings = Listings(znodes)
         self._version_at = cache(listings.version_at)
-        self._is_only_restored = cache(listings.is_only_restored)
         self._newest_zxid = newest_zxid(stat for _, stat in znodes.values())
         self._zxids: dict[str, int] = {}  # the last change at or below each path that matters to a follower
         for path in sorted(znodes, reverse=True):  # children first
@@ -333,7 +328,7 @@ class Subtree:
         # The listings also know the version of a target that names none, and of a file that a later push found equal.
         is_this_state = row.state is ReportState.CURRENT and report.zxid <= self._newest_zxid
         if is_this_state and (part == report.path or not report.id):
-            return row._replace(runs=self._version_at(part) or report.runs, is_restored=self._is_only_restored(part))
+            return row._replace(runs=self._version_at(part) or report.runs)
         return row
 
 

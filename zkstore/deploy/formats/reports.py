@@ -19,6 +19,9 @@ _VERSION: Final = 1
 _MEMBER_VERSION: Final = 1
 _ID: Final = re.compile(r"[0-9a-z]{1,64}")
 
+WENT_BACK: Final = "it went back to its last good files, because after an edit"
+"""How the problem of a follower begins that is well, but not on the stored files."""
+
 
 class Kind(Enum):
     FOLLOWER = "follower"  # It checks an offer, and later switches to it.

@@ -33,6 +33,7 @@ class Choices(NamedTuple):
         own_zxid: the txn in which this push's trial has rewritten listings. That is nobody else's write.
         keep_zxid: the last write of others that stays in a shared file without a base, or -1. A base is the digest
             from the last push, which shows whether the local file has changed.
+        repeated: the files to write even if they have the wanted value.
     """
 
     deletes: bool = False
@@ -42,6 +43,7 @@ class Choices(NamedTuple):
     excluded: Container[str] = ()
     own_zxid: int = -1
     keep_zxid: int = -1
+    repeated: Container[str] = ()
 
 
 class Stamp(NamedTuple):
@@ -303,7 +305,10 @@ class _Planner:
         folder = self._folders[parent]
         folder.marks[name] = listing.digest_mark(data) if is_shared else listing.NO_MARK
         if old is not None and (old.data or b"") == data:
-            if not is_shared:  # A digest claims nothing, so a busy program need not make this push start again.
+            if path in self._choices.repeated:
+                self._plan.steps.append(Operation(Verb.SET, path, old, data))
+                folder.claims_a_file = True
+            elif not is_shared:  # A digest claims nothing, so a busy program need not make this push start again.
                 self._plan.steps.append(Operation(Verb.CHECK, path, old))
                 folder.claims_a_file |= not self._tree.is_pushed(path)
             return

@@ -6,9 +6,9 @@
     GATHERING   enough hosts in the group       TRYING          WRITING if nobody follows it; STOPPED at the timeout
     TRYING      the answers of each round       WRITING         STOPPED if `trial_plan` says so, or a znode changes
     WRITING     the commit                      ENDED           STOPPED if the plan is no longer the tried one
-    STOPPED     the hosts' way back             ENDED
+    STOPPED     the hosts' way back, in waves   ENDED
 
-From QUEUED on, a session of its own holds the trial. However that ends, the hosts follow PATH again.
+From QUEUED on, a session of its own holds the trial. However that ends, all hosts follow PATH again at once.
 """
 
 import math
@@ -31,8 +31,8 @@ from zkstore.client.retrying import SESSION_ERRORS, TRANSIENT_ERRORS
 from zkstore.client.session_lease import SessionLease
 from zkstore.deploy.formats import trial_listing, trials
 from zkstore.deploy.formats.fleets import Fleet
-from zkstore.deploy.formats.reports import Report
-from zkstore.deploy.formats.trials import Change, TrialStep
+from zkstore.deploy.formats.reports import WENT_BACK, Report
+from zkstore.deploy.formats.trials import Change, Record, TrialStep
 from zkstore.deploy.push import push_sender
 from zkstore.deploy.push.push_sender import Prepared, Push
 from zkstore.deploy.push.push_txn import Pusher
@@ -103,6 +103,29 @@ async def has_hosts(client: Client, fleet: Fleet) -> bool:
     return not fleet.host_count
 
 
+async def with_repeats(client: Client, push: Push, prepared: Prepared) -> Push:
+    """Return a push that changes a file of each host that went back, if only by writing its present value again.
+
+    So these hosts try the stored files in a trial, and need not sit out their wait.
+    """
+    chroot, paths = internals.chroot_of(client), set[str]()
+    for group in {each.group.encode() for each in push_sender.covered_fleets(push, prepared)}:
+        if chroot.contains(group):
+            with suppress(errors.NoAuthError):
+                async with report_reading.watch_group(client, chroot.to_user(group)) as live:
+                    back = (each for each in live.targets.values() if each.problem.startswith(WENT_BACK))
+                    paths |= {chroot.to_user(each.path.encode()) for each in back}
+    changed, stored = push_sender.changes_of(push, prepared), prepared.tree.znodes
+    repeated = set()
+    for top in paths:
+        equal = [
+            path for path, old in stored.items() if is_within(path, top) and push.wanted.get(path) == (old.data or b"")
+        ]
+        if equal and not any(is_within(path, top) for path in changed):
+            repeated.add(max(equal, key=lambda path: stored[path].stat.mzxid))
+    return push._replace(choices=push.choices._replace(repeated=repeated))
+
+
 async def make_group(client: Client, group: str, path: str) -> bool:
     """Create what is missing of a group for `path`. Return whether the group itself was. Raises StoppedError."""
     try:
@@ -122,12 +145,12 @@ class Trial:
             try:
                 prepared = await trial.run(first_plan)
             except StoppedError:
-                stragglers = await trial.wait_until_back()
+                stragglers = await trial.go_back()
 
     `timeout_s` is the time for the hosts to gather, and for each round.
 
     Attributes:
-        untried: after `run`, the changed files that no target has tried.
+        tried: after `run`, the changed paths that a target has tried.
     """
 
     def __init__(
@@ -140,20 +163,23 @@ class Trial:
         self._progress = progress
         self._top = self._on_server(push.top)
         self._stack = AsyncExitStack()
+        self._session = AsyncExitStack()
+        self._znodes: TrialZnodes
         self._group: LiveGroup
         self._group_path = ""  # as the client names it; "" while the push needs no group
         self._is_group_new = False
         self._outage = anyio.CancelScope()
         self._rounds: Rounds | None = None
-        self._changed_by_others: list[str] = []
+        self._stop_reason = ""
         self.state = TrialState.PREPARING
-        self.untried: list[str] = []
+        self.tried: set[str] = set()
 
     async def __aenter__(self) -> Trial:
         self._client.in_background(partial(push_sender.cancel_in_long_outage, self._client, self._outage))
         return self
 
     async def __aexit__(self, *_: object) -> None:
+        await self._session.aclose()
         await self._stack.aclose()
 
     async def run(self, first: Prepared) -> Prepared:
@@ -168,17 +194,32 @@ class Trial:
                 raise
             self.state = TrialState.STOPPED  # The user must still learn whether the hosts are back.
             raise StoppedError(str(error)) from None
-        self.state = TrialState.STOPPED if prepared.plan.is_refused else TrialState.ENDED
-        self.untried = self._untried_files(prepared)
+        if prepared.plan.is_refused:
+            self.state = TrialState.STOPPED
+            return prepared
+        self.state = TrialState.ENDED
+        await self._session.aclose()
+        if self._rounds:
+            tried = self._changed(prepared).difference(self._rounds.untried())
+            self.tried = {internals.chroot_of(self._client).to_user(path.encode()) for path in tried}
         return prepared
 
-    async def wait_until_back(self) -> list[str] | None:
-        """After a stop or a refusal, wait for the followers that have switched. Describe those that are not well.
+    def stop(self, reason: str) -> None:
+        """Make `run` raise StoppedError, unless the trial has passed."""
+        self._stop_reason = self._stop_reason or reason
+        self._group.wake()
+
+    async def go_back(self) -> list[str] | None:
+        """After a stop or a refusal, bring back the followers that have switched. Describe those that are not well.
 
         Return None if no server tells.
         """
         rounds = self._rounds
         assert rounds is not None
+        # Without its session, its record or the right to delete, the trial can only end all turns at once.
+        with self._znodes.while_alive(), suppress(errors.ClientError, errors.RequestError):
+            await self._end_turns_in_waves(rounds)
+        await self._session.aclose()
         with self._outage:
             await self._until(lambda: rounds.are_back(self._group.targets), self._timeout_s)
         self.state = TrialState.ENDED
@@ -201,22 +242,19 @@ class Trial:
             must_queue = await self._open_group(first)
         if not must_queue:
             return await self._write_unqueued()
-        async with AsyncExitStack() as stack:
-            lease = await self._open_session(stack)
-            znodes = TrialZnodes(lease, self._group_path, self._push.top)
-            with anyio.CancelScope() as session, suppress(*SESSION_ERRORS):
-                lease.on_end(session.cancel)
-                await self._queue(znodes)
-                planned = await self._offer(znodes)
-                if planned.plan.is_refused:
-                    return planned
-                if self.state is TrialState.TRYING:
-                    await self._go_through_rounds(znodes, planned)
-                self.state = TrialState.WRITING
-            if self.state is not TrialState.WRITING:
-                raise StoppedError(ENDED)
-            # Outside the scope, because a commit that was sent must be seen through.
-            return await self._commit(znodes, planned)
+        self._znodes = TrialZnodes(await self._open_session(), self._group_path, self._push.top)
+        with self._znodes.while_alive(), suppress(*SESSION_ERRORS):
+            await self._queue()
+            planned = await self._offer()
+            if planned.plan.is_refused:
+                return planned
+            if self.state is TrialState.TRYING:
+                await self._go_through_rounds(planned)
+            self.state = TrialState.WRITING
+        if self.state is not TrialState.WRITING:
+            raise StoppedError(ENDED)
+        # Outside the scope, because a commit that was sent must be seen through.
+        return await self._commit(planned)
 
     # --- PREPARING --------------------------------------------------------------------------------
 
@@ -289,9 +327,9 @@ class Trial:
                 own = fleet
         return own
 
-    async def _open_session(self, stack: AsyncExitStack) -> SessionLease:
+    async def _open_session(self) -> SessionLease:
         try:
-            own = await stack.enter_async_context(self._new_client())
+            own = await self._session.enter_async_context(self._new_client())
         except errors.ConnectionLossError:
             if not self._client.state.is_connected:
                 raise
@@ -301,22 +339,23 @@ class Trial:
 
     # --- QUEUED and GATHERING ---------------------------------------------------------------------
 
-    async def _queue(self, znodes: TrialZnodes) -> None:
+    async def _queue(self) -> None:
         self.state = TrialState.QUEUED
-        await znodes.join_queue()
+        await self._znodes.join_queue(self._push.stamp.label)
         await self._group.sync()
-        if earlier := self._earlier_pushes(self._require_record(znodes)):
-            self._progress.on_note(f"waiting for the push to {earlier[0]}")
-            await self._until(lambda: not self._earlier_pushes(self._require_record(znodes)), math.inf)
+        if earlier := self._earlier_pushes(self._require_record()):
+            label = earlier[0].pushed.label
+            self._progress.on_note(f"waiting for the push to {earlier[0].path}" + (f" ({label})" if label else ""))
+            await self._until(lambda: not self._earlier_pushes(self._require_record()), math.inf)
         if self._is_group_new:  # Its hosts have waited for it, and there may be more of them than the push requires.
             await anyio.sleep(min(_QUIET_WAIT_S, self._timeout_s))
             await self._group.sync()
 
-    async def _wait_for_hosts(self, znodes: TrialZnodes, prepared: Prepared) -> None:
+    async def _wait_for_hosts(self, prepared: Prepared) -> None:
         counts = self._counts(prepared)
 
         def are_there() -> bool:
-            self._require_record(znodes)
+            self._require_record()
             return not self._shortage(counts)
 
         quiet_s = min(_QUIET_WAIT_S, self._timeout_s)
@@ -336,20 +375,20 @@ class Trial:
             return f"{self._group_path} has {short.present} of {short.needed} hosts for {path}"
         return ""
 
-    def _earlier_pushes(self, czxid: float) -> list[str]:
-        earlier = (record.path for record, stat in self._group.now.records() if stat.czxid < czxid)
-        return [top for top in earlier if trial_plan.must_queue(self._top, top, self._group.targets)]
+    def _earlier_pushes(self, czxid: float) -> list[Record]:
+        earlier = (record for record, stat in self._group.now.records() if stat.czxid < czxid)
+        return [each for each in earlier if trial_plan.must_queue(self._top, each.path, self._group.targets)]
 
-    def _require_record(self, znodes: TrialZnodes) -> int:
+    def _require_record(self) -> int:
         """Return the czxid of the trial's record."""
-        record = self._group.now.znodes.get(self._on_server(znodes.record_path))
+        record = self._group.now.znodes.get(self._on_server(self._znodes.record_path))
         if record is None:
             raise StoppedError(ENDED)
         return record[1].czxid
 
     # --- TRYING -----------------------------------------------------------------------------------
 
-    async def _offer(self, znodes: TrialZnodes) -> Prepared:
+    async def _offer(self) -> Prepared:
         """Plan again, since the wait may have been long. Offer that plan, unless it is refused or nobody follows it."""
         self.state = TrialState.GATHERING
         self._push = self._push._replace(stamp=self._push.stamp._replace(time_ms=time.time_ns() // 1_000_000))
@@ -362,36 +401,32 @@ class Trial:
             last_pushes.add(prepared.replaced and prepared.replaced._replace(is_edited=False))
             if len(last_pushes) > 1 or self._needs_another_group(prepared):
                 raise StoppedError("another push has written these files meanwhile; to replace them, push again")
-            await self._wait_for_hosts(znodes, prepared)
+            await self._wait_for_hosts(prepared)
             if not self._is_followed(prepared):
                 return prepared
             try:
-                mzxids = await znodes.offer(self._push, prepared, pusher)
+                mzxids = await self._znodes.offer(self._push, prepared, pusher)
             except push_sender.RACES as error:
-                self._require_record(znodes)
+                self._require_record()
                 failure = error
                 continue
             self.state = TrialState.TRYING
             self._note_own_write(max(filter(None, mzxids.values())))
-            await znodes.watch(mzxids, self._on_change)
+            await self._znodes.watch(mzxids, lambda path: self.stop(f"somebody has changed {path}"))
             return prepared
         raise StoppedError(f"others kept changing the znodes ({failure})")
 
     def _note_own_write(self, zxid: int) -> None:
         self._push = self._push._replace(choices=self._push.choices._replace(own_zxid=zxid))
 
-    def _on_change(self, path: str) -> None:
-        self._changed_by_others.append(path)
-        self._group.wake()
-
-    async def _go_through_rounds(self, znodes: TrialZnodes, offered: Prepared) -> None:
+    async def _go_through_rounds(self, offered: Prepared) -> None:
         rounds = self._rounds = Rounds(self._changed(offered), self._counts(offered))
         deadline_s = math.inf
         told: set[str] = set()
         while True:
-            self._require_record(znodes)
-            if self._changed_by_others:
-                raise StoppedError(f"somebody has changed {self._changed_by_others[0]}")
+            self._require_record()
+            if self._stop_reason:
+                raise StoppedError(self._stop_reason)
             decision = rounds.decide(self._group.targets, is_overdue=anyio.current_time() >= deadline_s)
             for text in sorted(set(rounds.left_out.values()) - told):
                 self._progress.on_note(text)
@@ -400,7 +435,7 @@ class Trial:
                 case Ask(step, targets):
                     self._progress.on_round(step, targets)
                     for batch in batched(targets, _TURNS_IN_TXN_MAX, strict=False):
-                        rounds.note_turns(batch, await znodes.give_turns(batch, step))
+                        rounds.note_turns(batch, await self._znodes.give_turns(batch, step))
                     deadline_s = anyio.current_time() + self._timeout_s
                 case Wait():
                     with anyio.CancelScope(deadline=deadline_s):
@@ -409,6 +444,20 @@ class Trial:
                     raise StoppedError(*reasons)
                 case Commit():
                     return
+
+    async def _end_turns_in_waves(self, rounds: Rounds) -> None:
+        deadline_s = math.inf
+        while True:
+            self._require_record()
+            due = rounds.next_to_go_back(self._group.targets, is_overdue=anyio.current_time() >= deadline_s)
+            if due is None:
+                return
+            for batch in batched(due, _TURNS_IN_TXN_MAX, strict=False):
+                await self._znodes.end_turns(batch)
+                deadline_s = anyio.current_time() + self._timeout_s
+            if not due:
+                with anyio.CancelScope(deadline=deadline_s):
+                    await self._group.wait()
 
     # --- WRITING ----------------------------------------------------------------------------------
 
@@ -420,16 +469,16 @@ class Trial:
         self.state = TrialState.WRITING
         return await push_sender.run(self._client, self._push, applies=True, guard=guard)
 
-    async def _commit(self, znodes: TrialZnodes, tried: Prepared) -> Prepared:
+    async def _commit(self, tried: Prepared) -> Prepared:
         """Plan again, and commit only the tried files, for the same fleets, and only while the hosts still run them."""
         needed = partial(push_sender.needed_fleets, self._push)
 
         async def guard(prepared: Prepared) -> None:
             if self._files_of(prepared) != self._files_of(tried) or needed(prepared) != needed(tried):
                 prepared.plan.refusals.append(_CHANGED)
-            elif await self._client.exists(znodes.record_path) is None:
+            elif await self._client.exists(self._znodes.record_path) is None:
                 prepared.plan.refusals.append(ENDED)
-            prepared.txn.transaction.check(znodes.record_path)
+            prepared.txn.transaction.check(self._znodes.record_path)
 
         return await push_sender.run(self._client, self._push, applies=True, guard=guard)
 
@@ -468,13 +517,6 @@ class Trial:
         if self._needs_another_group(prepared):
             return False
         return not self._group_path or not (self._shortage(self._counts(prepared)) or self._is_followed(prepared))
-
-    def _untried_files(self, prepared: Prepared) -> list[str]:
-        untried = set(self._rounds.untried()) if self._rounds else self._changed(prepared)
-        changes = push_sender.changes_of(self._push, prepared)
-        return [
-            path for path, kind in changes.items() if kind is not Change.FOLDER and self._on_server(path) in untried
-        ]
 
     async def _until(self, condition: Callable[[], bool], timeout_s: float) -> bool:
         with anyio.move_on_after(timeout_s):

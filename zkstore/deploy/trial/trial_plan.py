@@ -8,11 +8,11 @@ followers that have passed the check switches to it. This is what counts of a ta
     abstains            is left out   is left out                is left out
     fails               STOP          STOP                       STOP
     fails, as before    is left out if a target with the same path has passed that step; otherwise STOP
-    leaves the group    is ignored    is ignored                 STOP, also after it has passed
+    leaves the group    is ignored    is ignored                 STOP, unless it has passed
     is silent too long  is left out   fails                      fails
 
 A trial also stops once fewer targets remain than a path needs, and if nobody has passed a file that targets follow.
-All paths here include any chroot.
+The followers then go back in the same waves, the last one first. All paths here include any chroot.
 """
 
 from collections import Counter
@@ -187,6 +187,8 @@ class Rounds:
         self._switches = _StepAnswers()
         self._step: TrialStep | None = None
         self._programs: dict[str, Report] = {}
+        self._sent_back: set[str] = set()
+        self._awaited: set[str] = set()  # those of them that the next wave waits for
         self.waves: list[list[Report]] = []
         self.left_out: dict[str, str] = {}
 
@@ -224,7 +226,8 @@ class Rounds:
                 turns.answers[each.id] = Answer(turns.zxids[each.id], Verdict.FAILED, reason, was_failing)
 
     def _losses(self, targets: Targets) -> list[str]:
-        gone = [each for key, each in self._switches.asked.items() if key not in targets]
+        unproven = self._switches.asked.keys() - self._passed() - targets.keys()
+        gone = [self._switches.asked[key] for key in sorted(unproven)]
         found = [f"{each.name} has left the group in its trial" for each in gone]
         present = targets.values()
         self._programs |= {each.id: each for each in present if each.kind is Kind.PROGRAM}  # Workers come and go.
@@ -232,6 +235,9 @@ class Rounds:
         if short := shortage([*followers, *self._programs.values()], self._counts):
             found.append(f"only {short.present} of {short.needed} hosts remain")
         return found
+
+    def _passed(self) -> set[str]:
+        return {each.id for each in self._switches.with_verdict(Verdict.PASSED)}
 
     def _omissions(self) -> list[str]:
         """Describe the targets that would get a file which nobody has tried."""
@@ -276,16 +282,33 @@ class Rounds:
         run = {each.path for each in self._switches.with_verdict(Verdict.PASSED)}
         return [path for path in self._changed if path not in parsed and run.isdisjoint((path, *ancestors(path)))]
 
+    def next_to_go_back(self, targets: Targets, *, is_overdue: bool = False) -> list[Report] | None:
+        """After a stop, return the followers whose turns must end now, or None once no such turn is left.
+
+        One that fails, or has not answered, loses nothing by going back at once.
+        """
+        self._switches.hear(targets)
+        away = self._away(targets)
+        if not (left := away - self._sent_back):
+            return None
+        self._awaited = set() if is_overdue else self._awaited & away
+        due = left - self._passed()
+        if not (due or self._awaited):
+            due = next(ids for wave in reversed(self.waves) if (ids := left & {each.id for each in wave}))
+        self._sent_back |= due
+        self._awaited |= due
+        return [targets[key] for key in sorted(due)]
+
     def are_back(self, targets: Targets) -> bool:
         """Return whether each follower that was asked to switch has ended its turn, or has left."""
-        return not any(self._is_in_turn(targets[key]) for key in self._switches.asked if key in targets)
+        return not self._away(targets)
 
     def stragglers(self, targets: Targets) -> list[str]:
         """Describe each follower that was asked to switch, and is not known to be well on the stored files again."""
         found = []
         # A follower that fails its turn goes back to its previous copy. One that has passed leaves the trial's files
         # only by applying the stored ones again, which can fail.
-        passed = {each.id for each in self._switches.with_verdict(Verdict.PASSED)}
+        passed = self._passed()
         for key, before in self._switches.asked.items():
             now = targets.get(key)
             if now is None:
@@ -297,6 +320,9 @@ class Rounds:
             elif now.problem:
                 found.append(f"{before.name} has gone back, but fails: {now.problem}")
         return found
+
+    def _away(self, targets: Targets) -> set[str]:
+        return {key for key in self._switches.asked if key in targets and self._is_in_turn(targets[key])}
 
     def _is_in_turn(self, target: Report) -> bool:
         """Return whether the target is still in a turn of this trial. An answer to a later turn is for another push."""

@@ -70,8 +70,8 @@ class TrialZnodes:
     """The znodes of the trial in the session of `lease`. Each method raises SessionLostError after that has ended."""
 
     def __init__(self, lease: SessionLease, group: str, top: str) -> None:
+        self._lease = lease
         self._ops = lease.client
-        self._session_id = lease.session_id
         self._group = group
         self._top = top
         self._name = trials.record_name(lease.session_id)
@@ -81,10 +81,16 @@ class TrialZnodes:
     def _on_server(self, path: str) -> str:
         return internals.chroot_of(self._ops).to_server(path).decode()
 
-    async def join_queue(self) -> None:
+    def while_alive(self) -> anyio.CancelScope:
+        """Return a scope that the end of the session cancels."""
+        scope = anyio.CancelScope()
+        self._lease.on_end(scope.cancel)
+        return scope
+
+    async def join_queue(self, label: str | None) -> None:
         """Create the record, without changes. It and the turns get the ACL of their parent."""
         place = trials.place_of(self._group)
-        record = Record(self._on_server(self._top)).encode()
+        record = Record(self._on_server(self._top), pushed=PushedVersion(label)).encode()
         try:
             self._acl = new_acls.exactly(await retry(partial(new_acls.acl_below, self._ops, place)))
             with suppress(errors.NodeExistsError):
@@ -177,9 +183,17 @@ class TrialZnodes:
         with suppress(*push_sender.RACES):
             await _commit(transaction)
         stat = await retry(partial(self._ops.exists, paths[0]))
-        if stat is None or stat.ephemeral_owner != self._session_id or stat.version != (step is TrialStep.SWITCH):
+        if stat is None or stat.ephemeral_owner != self._lease.session_id or stat.version != (step is TrialStep.SWITCH):
             raise StoppedError("somebody else has written the turn of a host; push again")
         return stat.mzxid
+
+    async def end_turns(self, targets: Sequence[Report]) -> None:
+        """Send these targets back to the stored files. Once the record is gone, a turn may be another push's."""
+        transaction = self._ops.transaction().check(self.record_path)
+        for each in targets:
+            transaction.delete(trials.turn_path(self._group, each.id))
+        with suppress(errors.NoNodeError):
+            await _commit(transaction)
 
     async def _own_stat(self, path: str) -> Stat:
         stat = await retry(partial(self._ops.exists, path))

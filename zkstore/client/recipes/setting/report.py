@@ -73,8 +73,8 @@ class SettingReport:
 
     async def _name_version(self, setting: _Setting) -> None:
         adopted = setting._adopted
-        found = await self.target.read_version({self._path: adopted}) if isinstance(adopted, Znode) else None
-        version = found if setting._adopted is adopted else None
+        found = await self.target.read_listings({self._path: adopted}) if isinstance(adopted, Znode) else None
+        version = found.version_at(self._path) if found and setting._adopted is adopted else None
         self.target.note_runs(version)
         if version is not None and setting._cache is not None:
             setting._cache.store_version(version)
