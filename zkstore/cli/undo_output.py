@@ -1,18 +1,25 @@
 """Prints the preview and the result of `zkstore undo`, for every kind of login."""
 
 import argparse
-from typing import Any
+from contextlib import suppress
+from typing import Any, Final
 
-from zkstore.cli.common import planned_writes, terminal
+from zkstore.cli.common import finishing, planned_writes, terminal
 from zkstore.cli.common.data_difference import data_difference
 from zkstore.cli.common.screen import path_text, preview
 from zkstore.cli.common.terminal import counted
 from zkstore.cli.inspect.arguments import path_of
+from zkstore.client import Client, report_reading
+from zkstore.deploy.formats.pushed_versions import Listings
+from zkstore.errors import ZkStoreError
 from zkstore.history.undo_preview import UndoPreview
 from zkstore.model import zxid as zxids
+from zkstore.model.text_paths import parent_of
 from zkstore.restoring.executor import Outcome
 from zkstore.restoring.planner import StepVerb, SubtreeWrite
 from zkstore.restoring.preview import Preview, listed
+
+_FILES_READ_MAX: Final = 1000
 
 
 def print_effects(options: argparse.Namespace, shown: UndoPreview) -> None:
@@ -42,6 +49,8 @@ def print_result(options: argparse.Namespace, shown: UndoPreview, outcome: Outco
     terminal.print_warnings("undo", outcome.warnings)
     if not options.json:
         _print_summary(options, shown, outcome, next_command)
+        if options.apply:
+            _advise_on_push(options, shown)
     return 1 if options.apply and outcome.omissions else 0
 
 
@@ -67,6 +76,25 @@ def _print_summary(options: argparse.Namespace, shown: UndoPreview, outcome: Out
         terminal.print_text(f"to make these writes: {command}")
     if options.is_last_change and not shown.step_count and not outcome.omissions:
         print('to undo an earlier change, name the znode itself, or add a time, such as --since "10m ago"')
+
+
+def _advise_on_push(options: argparse.Namespace, shown: UndoPreview) -> None:
+    """After the undo of an edit, a file may have its pushed value again, but no listing shows that."""
+    paths = {step.path for step in shown.steps[:_FILES_READ_MAX] if step.verb is StepVerb.SET}
+    files = [path for path in paths if parent_of(path) not in paths]  # An undone push must not come back.
+
+    async def advise(client: Client) -> None:
+        await client.sync()
+        znodes = await report_reading.read_each(client, {*files, *map(parent_of, files)})
+        listings = Listings(znodes)
+        if zxid := max(
+            (znodes[each][1].mzxid for each in files if each in znodes and listings.is_listed_file(each)), default=0
+        ):
+            print(f"to let a push replace this write, and all earlier edits, add --overwrite {zxids.text(zxid)} to it")
+
+    if files:
+        with suppress(ZkStoreError):  # Push offers the same when it refuses.
+            finishing.Writes("undo", options).run(advise)
 
 
 def _value(options: argparse.Namespace, shown: UndoPreview, outcome: Outcome, command: str | None) -> dict[str, Any]:

@@ -248,6 +248,10 @@ def test_only_a_pattern_that_matches_neither_a_file_nor_a_znode_is_named(push, p
     assert re.findall(r"push: (.*) matches nothing", said) == ["--merge 'limt'", "--exclude '*.md'"]
 
 
+def test_a_pattern_with_a_windows_line_end_is_refused_with_its_cause(push):
+    assert "white space around it; write --exclude limit" in push("--exclude", "limit\r", code=2)
+
+
 def test_excluding_the_folder_of_git_causes_no_warning(push, folder):
     write(folder, {".git/HEAD": b""})
     assert "matches nothing" not in push("--exclude", ".git")

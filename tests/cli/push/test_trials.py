@@ -29,7 +29,9 @@ def test_nginx_gets_a_good_push_in_waves_and_a_bad_one_stops_at_the_check_or_the
     def deploy(text):
         return fleet.push({"site.conf": text}, "--label", text)
 
-    deploy("good").ends(0, "written without a trial", "this replaces one, from ")
+    deploy("good").ends(
+        0, "nobody has tried /shop/app/site.conf", "written without a trial", "this replaces one, from "
+    )
     followers = fleet.follow(3)
     all_serve(followers, "good")
 
@@ -88,6 +90,11 @@ def test_a_push_of_the_stored_files_reaches_the_hosts_that_went_back_from_them(f
     (fleet.home / "up").touch()
     fleet.push({"site.conf": "v2"}, *options, "--wait", "2").ends(0, "applied by 2")
     all_serve(followers, "v2")
+
+
+def test_a_waiting_push_names_the_label_of_the_earlier_one(fleet):
+    fleet.push({"site.conf": "v2"}, "--wait", "1", "--label", "two").says("waiting, because")
+    fleet.push({"site.conf": "v3"}, folder="other").says("/shop/app (two)")
 
 
 def test_a_push_says_that_it_removes_a_group_and_the_next_that_it_had_no_trial(fleet):

@@ -49,10 +49,21 @@ def undo_write_of(run, server, client):
 def test_an_undone_push_does_not_come_back_by_itself(run, undo_write_of, flags):
     for data in (b"1", b"bad"):
         run(f"{PUSH} {flags}", a=data)
-    undo_write_of("/shop/a")
+    assert "--overwrite" not in undo_write_of("/shop/a")
     assert "rewritten by an undo" in run(f"{PUSH} {flags}", 1)
     for data in (b"1", b"2"):
         run(f"{PUSH} {flags}", a=data)
+
+
+def test_the_undo_of_an_edit_names_the_overwrite_for_the_next_push(run, client, undo_write_of):
+    run(PUSH, a=b"1")
+    client.set("/shop/a", b"bad")
+    said = undo_write_of("/shop/a")
+    run(PUSH, 1, a=b"2")
+    run(f"{PUSH} {' '.join(offered(said))}")
+    client.create("/shop/own", b"1")
+    client.set("/shop/own", b"2")
+    assert "--overwrite" not in undo_write_of("/shop/own")
 
 
 def test_a_push_can_be_undone_after_a_later_one_to_the_same_folder(run, client, undo_write_of):
