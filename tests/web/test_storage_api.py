@@ -135,6 +135,16 @@ def test_a_post_gives_the_public_and_other_users_no_more_than_the_parent_does(co
         assert [web.ask("POST", path).status for path in ("/none/new", "/")] == [404, 409]
 
 
+def test_a_post_leaves_out_the_parents_entry_for_super(connect: Connect) -> None:
+    with (
+        Server(admin_port=0, super_digest=digest_id(b"super:pw")) as server,
+        connect_blocking(server.address, auth=[("digest", b"super:pw")]) as root,
+    ):
+        root.create("/own", acl=[Acl(ALL, "super", ""), entry(ALL, "ann")])
+        assert connect(server).ask("POST", "/own/new").status == 201
+        assert list(root.get_acl("/own/new")[0]) == [entry(ALL, "ann")]
+
+
 # --- tags and preconditions -----------------------------------------------------------------------
 
 

@@ -79,6 +79,11 @@ def test_a_grant_does_the_rest_and_fails_for_a_znode_that_it_may_not_change(team
     assert team.acl("/shop") == team.acl("/shop/a/b") == GRANTED
 
 
+def test_a_grant_skips_a_hosts_report(team):
+    report = team.client("lead").create("/shop/member_", acl=parse_acl("auth::cdrwa,role:shop:r"), ephemeral=True)
+    assert team.json("dev", *GRANT)["skipped"] == {report: "it is ephemeral, and you may not change its ACL"}
+
+
 def test_an_interrupted_grant_is_finished_by_running_the_same_command(team, before_write):
     for path in ("/shop/a", "/shop/a/b"):
         team.create(path, TEAM)
@@ -332,6 +337,7 @@ def test_a_revoke_of_some_letters_leaves_the_others_and_fails_only_while_a_role_
     assert "revoked digest:web w on 2 znodes" in team.access("lead", "/shop", "--revoke", "digest:web:w", "--apply").out
     assert (team.acl("/shop"), team.acl("/shop/a")) == (f"{TEAM},role:apps:r,digest:web:r", TEAM)
     assert "role:apps still admits" in team.access("lead", "/shop", "--revoke", "digest:web:r", code=1).err
+    assert "role:shop keeps a on /shop and 1 more" in team.access("lead", "/shop", "--revoke", "role:shop:w").out
 
 
 @pytest.mark.parametrize("change", [("--grant", f"{who('new')}:r", "--only"), ("--revoke", "role:shop")])

@@ -35,6 +35,7 @@ jars=/usr/share/java
 CLIENT_JVMFLAGS="-cp $jars/zookeeper.jar:$jars/netty-codec.jar:$jars/netty-resolver.jar" \
     {ZK_CLI} -server zk1:2281 -client-configuration ensemble/client-api/java.properties get /shop/config/threads |
     grep -x 4
+zkstore access /shop --grant x509:CN=ci:r --like role:shop-apps
 zkstore access role:shop-apps --revoke x509:CN=api | grep 'x509:CN=api is in use by at least 1 session'
 ```
 ```python
@@ -50,6 +51,16 @@ client.stop()
 ```
 """
 
+NEW_CERTIFICATE = """
+```sh
+zkstore init --client api-2
+kill %?uvicorn
+wait %?uvicorn || true
+sed -i s/client-api/client-api-2/ shop.py
+uvicorn shop:app > api.log 2>&1 &
+```
+"""
+
 AFTERWARDS = r"""
 ```sh
 status() { curl -s -o /dev/null -w '%{http_code}' --cacert ensemble/browser.pem -u "$(cut -d: -f2- $1)" "$url$2"; }
@@ -60,7 +71,9 @@ until grep -x 8 live/threads; do sleep 0.1; done
 until grep '{"/shop/config/threads":"8"}' node.log; do sleep 0.1; done
 until curl -fs -X POST 127.0.0.1:8000/order | grep '"threads":8'; do sleep 0.1; done
 zkstore put /shop/secrets/next-key key-3
-zkstore get /shop/secrets/next-key --profile ensemble/client-api  # exits with 1
+zkstore get /shop/secrets/payment-key --profile ensemble/client-api-2 | grep -x key-2
+zkstore get /shop/secrets/payment-key --profile ensemble/client-api  # exits with 1
+zkstore get /shop/secrets/next-key --profile ensemble/client-api-2  # exits with 1
 zkstore get /shop/secrets/payment-key --profile ensemble/client-host1  # exits with 1
 zkstore get /shop/config/threads --profile ensemble/client-dev  # exits with 1
 [ $(status web.auth /shop/secrets/payment-key) = 403 ]
@@ -78,5 +91,7 @@ def test_a_team_lives_by_its_page_with_fastapi_node_and_a_follower(tmp_path):
     (curl,) = re.findall(r"(?s)```bash\n.*?```\n", manual.page("grants"))
     assert heading
     between = f"{curl}```text\n4\n```\n{OTHER_CLIENTS}```sh\ncp web.auth first-web.auth\n```\n"
-    page = SERVICE + node_program + before + between + after + AFTERWARDS
+    after, sentence, end = after.partition("Restart the program with")
+    assert sentence
+    page = SERVICE + node_program + before + between + after + NEW_CERTIFICATE + end + AFTERWARDS
     documented.run(page.replace("```bash\n", "```sh\n").replace("```py\n", "```python\n"), tmp_path)

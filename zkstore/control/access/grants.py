@@ -57,6 +57,7 @@ async def on_subtree(
     grant = Grant(entry, like, excepted, acl, stored.caller)
     done = {top}  # No znode gets the grant twice, since somebody may have revoked it in between.
     granted: dict[str, int] = {}
+    skipped: dict[str, str] = {}
     problems: dict[str, str] = {}
 
     def step(path: str, acl: tuple[Acl, ...], roles: Roles) -> Step:
@@ -65,6 +66,7 @@ async def on_subtree(
 
     def note(found: Findings) -> None:
         granted.update({path: grant.perms_under(found.acls[path]) for path in found.changed & found.acls.keys()})
+        skipped.update(dict.fromkeys(found.others_ephemerals, f"it is ephemeral, and {rules.MAY_NOT_CHANGE}"))
         problems.update(found.problems)
         done.update(found.acls)
 
@@ -87,7 +89,7 @@ async def on_subtree(
     problems |= dict.fromkeys(found.unlisted, subtrees.UNLISTED)
     if top in found.unreadable:
         problems[top] = subtrees.MAY_NOT_READ
-    skipped = found.skipped | dict.fromkeys(found.unreadable, subtrees.MAY_NOT_READ)
+    skipped |= found.skipped | dict.fromkeys(found.unreadable, subtrees.MAY_NOT_READ)
     notes = _notes(stored, top, acl, entry._replace(perms=grant.perms_under(acl)))
     return Outcome(sorted(granted), skipped, subtrees.sentences(problems), granted, notes)
 
