@@ -48,7 +48,7 @@ def install() -> None:
     @wraps(chain_future)
     def chain_and_count(source: Any, destination: Any) -> None:
         # `to_thread`, `run_in_executor` and `wrap_future` all get here, also under uvloop.
-        # A callback, such as a scheduler's timer, has the context of the code that set it last, and works for others too.
+        # A callback, such as a scheduler's timer, has the context that set it last, but works for others too.
         if isinstance(source, Future) and open_claims() and asyncio._get_running_loop() and asyncio.current_task():
             _executor_futures.add(destination)
             # Count first, so that the job is off the count when its result arrives.
