@@ -112,7 +112,7 @@ def test_a_full_restore_and_an_export_warn(past: Past, tmp_path: Path, capsys: C
     assert "leaver" in capsys.readouterr().out
     for kind in ("apache", "jsonl"):
         assert main(["export", "--format", kind, past.backup, str(tmp_path / kind)]) == 0
-        assert "refuse its members" in capsys.readouterr().err
+        assert "refuses their members" in capsys.readouterr().err
 
     before_roles = ["--at", "0x1", str(past.server.data_dir)]
     assert main(["restore", *before_roles, str(tmp_path / "early")]) == 0

@@ -53,7 +53,7 @@ examples:
 """
 
 _HAS_ROLES: Final = (
-    "ACLs in this tree name roles. Apache ZooKeeper stores them, but refuses their members. First replace each role"
+    "ACLs in this tree name roles. Apache ZooKeeper refuses their members. To move there, first replace each role"
     " with its members, as `zkstore manual grants` shows, and export again"
 )
 
@@ -86,7 +86,7 @@ def _export(options: argparse.Namespace, report: Report) -> Result:
             write = _write_apache if is_for_a_server else _write_lines
             value = write(options, source, content, progress)
             content.forgotten.add_to(source.report, is_failure=is_for_a_server)
-            if is_for_a_server and content.names_roles:
+            if content.names_roles:
                 source.report.warn(_HAS_ROLES)
     if not value:  # The export itself went to stdout, so print no summary.
         return Result()
