@@ -2,6 +2,8 @@
 
 import sys
 
-from zkstore.cli.main import main
+from zkstore.common import full_package
+lazy from zkstore.cli.main import main
 
+full_package.require("the command")
 sys.exit(main())

@@ -1,6 +1,7 @@
 """Builds a release's sdist, and from it a portable Linux wheel for each Python. It checks them, and publishes nothing.
 
-There is no pure wheel, because pip would prefer that to compiling the sdist on a Python that has no wheel of its own.
+zkstore has no pure wheel, because pip would prefer that to compiling the sdist on a Python without a wheel of its own.
+zkstore-client has only a pure one, which must be small, and must work alone against the full package's server.
 
 auditwheel checks that each wheel runs with glibc 2.28 and later, and gives it its manylinux tags. Each wheel must then
 use the optimized build of its C extension, and pass the crash test in a new environment. twine checks the metadata.
@@ -38,6 +39,21 @@ state, _, error = native.load()
 if native.used_build() is not native.Build.OPTIMIZED:
     sys.exit("the wheel runs " + native.describe(state, error, native.used_build()))
 """
+_WITH_SERVER: Final = """
+import subprocess, sys
+from zkstore.testing import Server
+with Server() as server:
+    sys.exit(subprocess.call([*sys.argv[1:], server.address]))
+"""
+_USE_CLIENT: Final = """
+import sys
+from zkstore.client import connect_blocking
+with connect_blocking(sys.argv[1]) as client, client.lock("/lock"), client.setting("/n", int, default=1) as number:
+    number.set(2)
+    assert client.get("/n")[0] == b"2"
+"""
+_CLIENT_PACKAGES_MAX: Final = 4
+_CLIENT_BYTES_MAX: Final = 5_000_000
 
 
 class ReleaseError(Exception):
@@ -64,13 +80,14 @@ def main(arguments: Sequence[str] = ()) -> int:
         with tempfile.TemporaryDirectory() as scratch:
             sdist = _build_sdist(Path(scratch))
             wheels = [_build_wheel(sdist, python, Path(scratch, version)) for version, python in pythons.items()]
+            wheels.append(_build_client(Path(scratch), server_python=Path(scratch, min(pythons), "venv/bin/python")))
             _run_module("twine", "check", "--strict", sdist, *wheels)
             for path in (sdist, *wheels):
                 print(shutil.copy(path, options.output))
     except (ReleaseError, OSError) as error:
         print(f"no release was built: {error}", file=sys.stderr)
         return 1
-    print(f"The sdist and the wheels for Python {', '.join(pythons)} have passed all checks. Nothing was published.")
+    print(f"The sdist, the client and the wheels for Python {', '.join(pythons)} have passed. Nothing was published.")
     return 0
 
 
@@ -111,6 +128,24 @@ def _build_wheel(sdist: Path, python: str, folder: Path) -> Path:
     _run_module(*pip, "install", "--no-compile", wheel)
     _run(programs / "python", "-c", _REQUIRE_EXTENSION, cwd=folder)
     _run(programs / "zkstore", "crash-test", ".", "--duration", "2s", cwd=folder)
+    return wheel
+
+
+def _build_client(scratch: Path, *, server_python: Path) -> Path:
+    """Build zkstore-client, install it in a new environment, and use it there. `server_python` has the full package."""
+    print("building and testing zkstore-client", flush=True)
+    folder = scratch / "client"
+    _run_module("build", "--wheel", "--outdir", folder, scratch / "source/tools/client")
+    [wheel] = folder.glob("*.whl")
+    _run(sys.executable, "-m", "venv", "--without-pip", folder / "venv")
+    python = folder / "venv/bin/python"
+    _run_module("pip", "--python", python, "install", "--no-compile", wheel)
+    [packages] = folder.glob("venv/lib/*/site-packages")
+    count = len(list(packages.glob("*.dist-info")))
+    size_bytes = sum(each.stat().st_size for each in packages.rglob("*") if each.is_file())
+    if count > _CLIENT_PACKAGES_MAX or size_bytes > _CLIENT_BYTES_MAX:
+        raise ReleaseError(f"zkstore-client installs {count} packages and {size_bytes:,} bytes, which is too much")
+    _run(server_python, "-c", _WITH_SERVER, python, "-c", _USE_CLIENT, cwd=folder)
     return wheel
 
 

@@ -37,6 +37,7 @@ def test_only_a_wheel_with_the_optimized_extension_is_released(
     assert "cannot make the optimized build of its C extension: false failed" in capsys.readouterr().err
     monkeypatch.delenv("CC")
     assert main(arguments) == 0
-    wheel, sdist = sorted(path.name for path in tmp_path.iterdir())
+    wheel, sdist, client = sorted(path.name for path in tmp_path.iterdir())
+    assert client.startswith("zkstore_client-") and client.endswith("-none-any.whl")
     assert "manylinux_2_28" in wheel
     assert sdist.endswith(".tar.gz")
