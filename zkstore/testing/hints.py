@@ -17,7 +17,10 @@ _FOR_ALL: Final = {
     "latency delay lag slow throttle jitter": (
         "delay replies with `with zk_proxy.delay(200):`, or a server's syncs with `with server.disk_slow(200):`"
     ),
-    "pause freeze suspend hang stall sigstop resume unpause thaw blackhole timeout": _SILENCE,
+    "pause freeze suspend hang stall sigstop resume unpause unfreeze thaw": (
+        "`with server.freeze():` holds one server still, such as zk_server or ensemble.leader(); server.thaw() ends it"
+    ),
+    "blackhole timeout": _SILENCE,
     "disk enospc": "use `with server.disk_full():` or `with server.disk_slow(200):`",
     "fault failpoint fail inject corrupt": (
         "use server.failpoint(TEXT), whose names `zkstore failpoints` lists, or zk_proxy.lose_reply(KIND, PATH)"

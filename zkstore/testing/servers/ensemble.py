@@ -128,11 +128,11 @@ class Ensemble:
         return self._in_mode("follower")
 
     def wait_until_serving(self, timeout_s: float = START_S_MAX) -> None:
-        """Wait until every running server serves clients, for example after a failure."""
+        """Wait until every running server that is not frozen serves clients, for example after a failure."""
 
         def all_serve() -> bool:
             """Return whether at least one server is running, and all running ones serve."""
-            running = [server for server in self.servers.values() if server.is_running]
+            running = [server for server in self.servers.values() if server._answers]
             return bool(running) and all(server._holds(serves_with_vote) for server in running)
 
         wait_for(all_serve, timeout_s, "not all servers serve")
@@ -145,8 +145,10 @@ class Ensemble:
         All clients reconnect, unless the ensemble has `keep_connections=True`.
         """
         wanted = self.servers[self._id_of(server)]
-        if not wanted.is_running or not wanted._reaches_quorum():
-            raise ServerFailedError(f"server {wanted.server_id} cannot lead: it is down, or reaches no quorum")
+        if not wanted._answers or not wanted._reaches_quorum():
+            raise ServerFailedError(
+                f"server {wanted.server_id} cannot lead: it is down or frozen, or reaches no quorum"
+            )
 
         def offer(service: Service) -> None:
             if service.peers.mode == "leader" and not service.member.peer.state.is_handing_over:
@@ -186,7 +188,7 @@ class Ensemble:
         """Expire a session, given by its id or its client, as if it had timed out. Raises KeyError if there is none."""
         session_id = session_id_of(session_id)
         for server in self.servers.values():
-            if server.is_running and server.run(lambda service: session_id in service.replica.local_sessions):
+            if server._answers and server.run(lambda service: session_id in service.replica.local_sessions):
                 server.expire(session_id)
                 return
         self.leader().expire(session_id)

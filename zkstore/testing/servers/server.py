@@ -11,10 +11,11 @@ import threading
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import Future
-from contextlib import ExitStack, suppress
+from contextlib import AbstractContextManager, ExitStack, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
+from queue import SimpleQueue
 from typing import TYPE_CHECKING, Final
 
 import outcome
@@ -209,6 +210,25 @@ class Server:
         """Stop abruptly, like kill -9. This is an alias of `crash`."""
         self.crash()
 
+    def freeze(self) -> AbstractContextManager[object]:
+        """Stop the server where it is, like kill -STOP, until the `with` block ends or you call `thaw`.
+
+            with server.freeze():
+                wait_until_the_program_notices()
+
+        Its connections stay open, and new ones are accepted, but it answers neither clients nor other servers. Its
+        clock goes on, so sessions may expire when it thaws. You can also stop or crash a frozen server.
+        """
+        self._running().freeze()
+        thawing = ExitStack()
+        thawing.callback(self.thaw)
+        return thawing
+
+    def thaw(self) -> None:
+        """Let a frozen server go on, like kill -CONT. This does nothing to any other."""
+        if self._runner is not None and self._runner.is_frozen:
+            self._runner.thaw(self._shunned)
+
     def restart(self) -> None:
         """Shut down gracefully if running, then start again with the same port and data."""
         if self._runner is not None:
@@ -239,6 +259,10 @@ class Server:
     def is_running(self) -> bool:
         """Whether the server was started and has not stopped."""
         return self._runner is not None and self._runner.is_alive and not self._failpoints.crashed_at
+
+    @property
+    def _answers(self) -> bool:
+        return self.is_running and not self._running().is_frozen
 
     @property
     def port(self) -> int:
@@ -339,7 +363,7 @@ class Server:
         if not isinstance(server_ids, Iterable):
             raise TypeError("give a list of servers or of their ids, as in shun([2, 3])")
         self._shunned = tuple(each.server_id if isinstance(each, Server) else each for each in server_ids)
-        if self.is_running:
+        if self._answers:
             self.run(partial(_shun, server_ids=self._shunned))
 
     def run[T](self, question: Callable[[Service], T]) -> T:
@@ -350,17 +374,17 @@ class Server:
         return self._running().run(question)
 
     def _holds(self, condition: Callable[[Service], bool | None]) -> bool:
-        """Like `run`, but return False if the server is down. A failpoint may crash the server at any moment."""
+        """Like `run`, but return False if the server is down or frozen. A failpoint may crash it at any moment."""
         with suppress(ServerFailedError):
             return self.is_running and bool(self.run(condition))
         return False
 
     def _reached(self) -> list[Server]:
-        """Return the running members that no partition separates from this server, including the server itself."""
+        """Return the answering members that no partition separates from this server, including the server itself."""
         return [
             other
             for other in self._members
-            if other.is_running and other.server_id not in self._shunned and self.server_id not in other._shunned
+            if other._answers and other.server_id not in self._shunned and self.server_id not in other._shunned
         ]
 
     def _reaches_quorum(self) -> bool:
@@ -445,6 +469,8 @@ class _ServerThread:
         self._is_crash = False
         self._stop_requested = False
         self._service: Service | None = None
+        self._work = trio.CancelScope()
+        self._thawing: SimpleQueue[Sequence[int] | None] | None = None  # set while it is frozen
         self._thread = threading.Thread(target=self._run, name="zkstore server", daemon=True)
 
     @property
@@ -477,11 +503,40 @@ class _ServerThread:
         future: Future[outcome.Outcome[T]] = Future()
         if self._token is None:
             raise ServerFailedError(f"the server with its data in {self._config.data_dir} is still starting")
+        if self.is_frozen:
+            raise ServerFailedError(f"the server with its data in {self._config.data_dir} is frozen; thaw it first")
         try:
             self._token.run_sync_soon(lambda: future.set_result(outcome.capture(function, self.service)))
             return future.result(START_S_MAX).unwrap()
         except trio.RunFinishedError, InjectedCrash:
             raise self._failed("it has stopped by itself") from self._failure
+
+    @property
+    def is_frozen(self) -> bool:
+        return self._thawing is not None
+
+    def freeze(self) -> None:
+        """Block the server's thread, and return once it is blocked."""
+        thawing = SimpleQueue[Sequence[int] | None]()
+        is_blocked = threading.Event()
+
+        def block() -> None:
+            is_blocked.set()
+            shunned = thawing.get()
+            if self._is_crash:  # It must not answer what has arrived meanwhile.
+                self._work.cancel()
+            elif shunned is not None and isinstance(self.service.peers, EnsemblePeers):
+                _shun(self.service, shunned)
+
+        self.run(lambda _: trio.lowlevel.current_trio_token().run_sync_soon(block))
+        self._thawing = thawing
+        self._wait(is_blocked, START_S_MAX, "freeze")
+
+    def thaw(self, shunned: Sequence[int] | None) -> None:
+        """Let the thread go on, if it is blocked. It first cuts itself off from the `shunned` servers."""
+        thawing, self._thawing = self._thawing, None
+        if thawing is not None:
+            thawing.put(shunned)
 
     def end(self, *, is_crash: bool) -> None:
         """Stop the server, and wait for its thread to end."""
@@ -495,6 +550,7 @@ class _ServerThread:
         if self._token is not None and self._ending is not None:
             with suppress(trio.RunFinishedError):  # It has already stopped by itself.
                 self._token.run_sync_soon(self._ending.set)
+        self.thaw(None)
 
     def _wait(self, event: threading.Event, timeout_s: float, what: str) -> None:
         if not event.wait(timeout_s):
@@ -537,6 +593,7 @@ class _ServerThread:
                 _shun(service, self._shunned)
             attach(service)
             async with trio.open_nursery() as nursery:
+                self._work = nursery.cancel_scope
                 await nursery.start(service.run)
                 self._token = trio.lowlevel.current_trio_token()
                 if self._stop_requested:
@@ -547,7 +604,7 @@ class _ServerThread:
                     await self._ending.wait()
                     waiting.cancel_scope.cancel()
                 if self._is_crash:
-                    nursery.cancel_scope.cancel()
+                    self._work.cancel()
                 else:
                     service.stop()
         finally:
