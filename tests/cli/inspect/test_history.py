@@ -109,7 +109,8 @@ def test_an_invalid_cursor_is_reported(made: Made) -> None:
 def test_without_a_log_only_the_znode_itself_is_known(made: Made) -> None:
     snapshot: Path = sorted((made.root / "snapshots").iterdir())[0]
     code, out, errors = run([str(snapshot), "history", "/app/a"])
-    assert (code, errors) == (0, "")
+    assert code == 0
+    assert "`zkstore backup --history`" in errors
     assert "found" in out
     assert "before history begins" in out
 

@@ -32,7 +32,7 @@ from zkstore.model.record import data_of
 from zkstore.model.txns import ReconfigTxn
 from zkstore.offline.inspection import znode_versions
 from zkstore.offline.inspection.origins import OriginNotes
-from zkstore.offline.inspection.source import Source
+from zkstore.offline.inspection.source import NO_LOG, Source
 from zkstore.offline.inspection.znode_versions import ChangeKind, SessionLifetime, ZnodeVersion, blame
 
 
@@ -58,6 +58,8 @@ def run(context: Context) -> int:
     # `reach` has the ranges of zxids at which the tree can be seen. Look for one that ends before this history begins.
     if ends := [last_zxid for first_zxid, last_zxid in source.info.reach if first_zxid < last_zxid < begin]:
         source.report.warn(f"this history begins after a gap; --at {zxids.text(ends[-1])} shows the one before")
+    if source.info.first_time_ms is None:
+        source.report.warn(NO_LOG)
     if context.command == "blame":
         return _blame(source, path, up_to_zxid, context.screen)
     return _history(context, path, up_to_zxid)

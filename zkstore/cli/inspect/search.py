@@ -11,7 +11,7 @@ from zkstore.errors import StorageError
 from zkstore.model import record as records_
 from zkstore.offline.inspection import searching
 from zkstore.offline.inspection.searching import Matches, Write
-from zkstore.offline.inspection.source import Source
+from zkstore.offline.inspection.source import NO_LOG, Source
 
 
 def add_arguments(parser: Parser, name: str) -> None:
@@ -114,7 +114,7 @@ def _first_of_each_path(writes: Iterator[Write]) -> Iterator[Write]:
 def _missing_history(source: Source) -> str:
     """Say what part of the history the source lacks, or return "" if it has all."""
     if not source.info.has_segments:
-        return "there is no log here, so only the stored trees are searched"
+        return f"{NO_LOG}. Only the stored trees are searched"
     if source.info.start.zxid or source.info.pasts:
         return f"the log begins after zxid {source.info.start.zxid:#x}; before that, only the stored trees are searched"
     return ""

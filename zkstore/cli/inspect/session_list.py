@@ -14,6 +14,7 @@ from zkstore.model.integers import hex_text, parse_long
 from zkstore.model.sessions import without_tombstones
 from zkstore.model.txns import paths_of
 from zkstore.offline.inspection.origins import OriginNotes
+from zkstore.offline.inspection.source import NO_LOG
 from zkstore.offline.inspection.time_parsing import require_zxid
 from zkstore.offline.inspection.tree_usage import ephemerals_by_session
 from zkstore.offline.inspection.txn_listing import list_txns
@@ -99,7 +100,7 @@ def _ended(context: Context) -> int:
         words = [hex_text(zxid), time_text(txn.time_ms), hex_text(life.session_id), f"{life.ending}{lived}"]
         screen.line("  ".join([*words, origin_text(origin), _paths_text(paths, options)]).rstrip())
     if not count and not screen.is_json:
-        screen.note("no session has ended" if source.info.first_time_ms is not None else "there is no log here")
+        screen.note("no session has ended" if source.info.first_time_ms is not None else NO_LOG)
     return 0
 
 

@@ -116,7 +116,7 @@ def _lines(
     if view is not None:
         rows += _tree_rows(info, view, counts) + _outline_rows(found)
     elif not info.has_whole_tree:
-        rows.append(("znodes", "unknown: there is no snapshot"))
+        rows.append(("znodes", "unknown: there is no snapshot; `inspect PATH log` lists the txns"))
     rows += _newest_rows(info) + _history_rows(info) + _file_rows(info)
     rows += [("disk", _disk_text(info)), ("formats", _formats_text(info))]
     if info.store_id:

@@ -11,19 +11,22 @@ from typing import Any
 from zkstore.cli.common.acl_format import shown_acl
 from zkstore.cli.common.parsing import positive
 from zkstore.cli.common.screen import Screen, data_value, origin_text, origin_value, path_text, preview
+from zkstore.cli.common.terminal import counted
 from zkstore.cli.inspect.arguments import path_of
 from zkstore.cli.inspect.context import Context
 from zkstore.common.abridging import first_few
 from zkstore.errors import RequestError, StorageError
 from zkstore.model import zxid as zxids
+from zkstore.model.acl import SUPER, USER_SCHEMES
 from zkstore.model.escaping import escape_line
+from zkstore.model.identity_names import identity_text
 from zkstore.model.integers import hex_text, signed64
 from zkstore.model.origins import Origin
 from zkstore.model.record import ttl_ms_of
-from zkstore.model.txns import CreateTxn, SetDataTxn, Txn
+from zkstore.model.txns import CreateTxn, SetDataTxn, Txn, paths_of
 from zkstore.offline.inspection import time_parsing, txn_listing
 from zkstore.offline.inspection.origins import OriginNotes
-from zkstore.offline.inspection.source import Source
+from zkstore.offline.inspection.source import NO_LOG, Source
 
 
 def add_arguments(parser: argparse.ArgumentParser, name: str) -> None:
@@ -33,6 +36,7 @@ def add_arguments(parser: argparse.ArgumentParser, name: str) -> None:
     )
     parser.add_argument("--path", metavar="ZNODE", help="show only txns that change this znode or its subtree")
     parser.add_argument("--session", metavar="ID", help="show only txns of this session")
+    parser.add_argument("--login", type=_login, metavar="WHO", help="show only txns of this login, such as x509:CN=dev")
     if name == "log":
         parser.add_argument("--tail", type=positive, metavar="N", help="show only the last N of these txns")
 
@@ -63,7 +67,34 @@ def selected(
         origins=origins,
         progress=screen.progress("txns", up_to_zxid - first_zxid if is_countable else None),
     )
-    return txns, origins
+    return txns if options.login is None else _of_login(source, txns, origins, options.login), origins
+
+
+def _login(text: str) -> str:
+    """Return a login as the log shows it. The message does not repeat the text, which may hold a password."""
+    scheme, _, name = text.partition(":")
+    if not (text == SUPER.scheme or (scheme in USER_SCHEMES and name)):
+        raise argparse.ArgumentTypeError(
+            "give x509:SUBJECT, sasl:USER, digest:USER or super. The log has no roles; `zkstore access role:NAME` lists"
+            " a role's logins"
+        )
+    return identity_text((scheme, name))
+
+
+def _of_login(
+    source: Source, txns: Iterator[tuple[int, Txn]], origins: OriginNotes, login: str
+) -> Iterator[tuple[int, Txn]]:
+    """Yield the txns of one login, and warn at the end if the log does not tell whose some others are."""
+    has_login = cache(lambda origin: login in map(identity_text, origin.identities))
+    unknown = 0
+    for zxid, txn in txns:
+        origin = origins.at(txn.session_id, zxid)
+        if origin is None:
+            unknown += bool(txn.session_id and paths_of(txn))
+        elif has_login(origin):
+            yield zxid, txn
+    if unknown:
+        source.report.warn(f"this log does not say who made {counted(unknown, 'write')}; --login leaves such ones out")
 
 
 def run(context: Context) -> int:
@@ -87,7 +118,7 @@ def run(context: Context) -> int:
         else:
             screen.line(lines.text(zxid, txn, origin, logged))
     if not count and not screen.is_json:
-        screen.note("no txns" if source.info.first_time_ms is not None else "there is no log here")
+        screen.note("no txns" if source.info.first_time_ms is not None else NO_LOG)
     return 0
 
 

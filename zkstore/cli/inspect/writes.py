@@ -9,6 +9,7 @@ from zkstore.cli.inspect.arguments import path_of
 from zkstore.cli.inspect.context import Context
 from zkstore.model.escaping import escape_line
 from zkstore.model.integers import hex_text
+from zkstore.offline.inspection.source import NO_LOG
 from zkstore.offline.inspection.write_counts import GROUPS, PERIODS_MS, Key, count_writes
 
 _BAR_WIDTH: Final = 20
@@ -35,7 +36,7 @@ def run(context: Context) -> int:
     txns, origins = txn_log.selected(source, options, screen)
     totals = count_writes(txns, by, origins, None if options.path is None else path_of(options.path))
     if not totals:
-        screen.note("no writes" if source.info.first_time_ms is not None else "there is no log here")
+        screen.note("no writes" if source.info.first_time_ms is not None else NO_LOG)
         return 0
 
     counts = {key: count for key, (count, _) in totals.items()}

@@ -100,6 +100,8 @@ _OPENERS: Final = {
     SourceKind.BACKUP: _open_backup,
 }
 
+NO_LOG: Final = "there is no log here; history is in a server, in its data directory, and in `zkstore backup --history`"
+
 
 class Source:
     """An open data directory, snapshot or backup, created by `open_source`.
