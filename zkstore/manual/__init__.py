@@ -95,7 +95,7 @@ KEYWORDS: Final = {
     "install": "installation guide",
     "guarantees": "consistency",
     "concepts": "znode session ephemeral zxid tutorial",
-    "clients": "shell get put ls tree watch zkcli kazoo java curator python asyncio trio addwatch",
+    "clients": "shell get put rm ls tree watch zkcli kazoo java curator python asyncio trio addwatch",
     "basics": "watches transaction multi chroot acl",
     "recipes": "lock election queue semaphore counter",
     "coordinate-workers": "barrier recipes-details",

@@ -326,7 +326,7 @@ def test_a_grant_names_the_letters_that_it_takes_away_and_keeps_the_caller_readi
 def test_a_leavers_report_is_explained(team):
     team.client("dev").create("/shop/member_", acl=parse_acl("auth::cdrwa,role:shop:r"), ephemeral=True)
     team.access("lead", "role:shop", "--revoke", "digest:dev", "--apply")
-    assert "`zkstore shell delete`" in team.access("lead", "/shop", "--revoke", "digest:dev", "--apply", code=1).err
+    assert "`zkstore rm`" in team.access("lead", "/shop", "--revoke", "digest:dev", "--apply", code=1).err
 
 
 def test_a_revoke_of_some_letters_leaves_the_others_and_fails_only_while_a_role_gives_those(team):

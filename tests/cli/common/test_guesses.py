@@ -122,10 +122,10 @@ def test_no_line_of_the_table_applies_a_preview_or_deletes_a_subtree() -> None:
         ("set /a stale 0", "put /PATH VALUE"),
         ("hset /a host db9", "put /PATH VALUE"),
         ("set -a hunter2 /a 1", "put /PATH VALUE"),
-        ("delete /a 3", "shell delete /PATH"),
+        ("delete /a 3", "rm /PATH"),
         ("kv put /a 1 --ttl 3600", "shell create -t 3600s /a 1"),
         ("add /a x", "shell create /a x"),
-        ("-p 2182 -h zk1 del /a", "shell --server zk1:2182 delete /a"),
+        ("-p 2182 -h zk1 del /a", "rm --server zk1:2182 /a"),
         ("set /a 1 -s zk1:2182", "put --server zk1:2182 /a 1"),
         ("find /app -name host", "inspect 127.0.0.1:2181 find host /app"),
         ("add user alice", "init --client alice"),
@@ -147,8 +147,10 @@ def test_no_line_of_the_table_applies_a_preview_or_deletes_a_subtree() -> None:
         ("set name value NX", "shell create /name value"),
         ("config get /shop/threads", "get /shop/threads"),
         ("config set log-level debug", "serve --help-all"),
-        ("del /shop --prefix", "shell deleteall /shop --dry-run"),
-        ("rm -f /shop/a", "shell delete /shop/a"),
+        ("del /shop --prefix", "rm -r /shop"),
+        ("rm -f /shop/a", "rm /shop/a"),
+        ("access add-user bob", "init --client bob"),
+        ("watch /shop -- nginx -s reload", "follow /shop DIR -- nginx -s reload"),
         ("member list -w json", "status"),
         ("list members", "status"),
         ("alter user bob", "digest bob"),
@@ -205,12 +207,12 @@ def test_every_hint_of_inspect_is_a_valid_command(lines: Lines, word: str) -> No
 
 @pytest.mark.parametrize("option", ["--endpoints 127.0.0.1:1", "-http-addr=127.0.0.1:1", "--server 127.0.0.1:1"])
 def test_a_line_acts_on_the_server_that_the_guess_has_named(lines: Lines, option: str) -> None:
-    assert lines(f"del /a {option}")[0] == "shell --server 127.0.0.1:1 delete /a"
+    assert lines(f"del /a {option}")[0] == "rm --server 127.0.0.1:1 /a"
     assert lines(f"du /a {option}")[0] == "inspect 127.0.0.1:1 du /a"
 
 
 def test_a_chroot_moves_into_the_path_of_a_command_that_takes_none(lines: Lines) -> None:
-    assert lines("del /a --server 127.0.0.1:1/app")[0] == "shell --server 127.0.0.1:1/app delete /a"
+    assert lines("del /a --server 127.0.0.1:1/app")[0] == "rm --server 127.0.0.1:1/app /a"
     assert lines("du /a --server 127.0.0.1:1/app")[0] == "inspect 127.0.0.1:1 du /app/a"
     assert lines("du --server 127.0.0.1:1/app")[0] == "inspect 127.0.0.1:1 du /app"
 

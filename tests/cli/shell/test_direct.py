@@ -1,4 +1,4 @@
-"""`get`, `put`, `ls`, `tree` and `watch`, with and without the word `shell`."""
+"""`get`, `put`, `rm`, `ls`, `tree` and `watch`, with and without the word `shell`."""
 
 import json
 import shlex
@@ -34,6 +34,31 @@ def run(server, capfd):
         return out + errors if code else out
 
     return run
+
+
+def test_rm_deletes_one_znode_at_once_and_a_subtree_only_with_apply(run, server):
+    for path in ("/a/b/c", "/a/b/d", "/a/e"):
+        run(f"put {path} 1")
+    run("rm /a/e -v 7", code=1)
+    run("rm /a/e -v 0")
+    assert "does not exist" in run("rm /a/e", code=1)
+    assert "/a has children, so nothing was deleted; -r previews" in run("rm /a --apply", code=1)
+    with connect_blocking(server.address) as client, client.lock("/a/lock"):
+        preview = run("rm -r /a")
+        assert "live ephemerals are deleted" in preview
+        assert preview.endswith("would delete 6 znodes; nothing was done. To delete them, add --apply\n")
+    assert json.loads(run("rm -R /a/b --json"))["count"] == 3
+    assert json.loads(run("rm -r /a/b --apply --json")) == 3
+    assert "b" not in run("ls /a")
+
+
+@pytest.mark.parametrize(
+    ("words", "code"), [("/a/", 2), ("''", 2), ("a", 2), ("/a /b", 2), ("/a -v 0", 2), ("/", 1), ("/zookeeper", 1)]
+)
+def test_rm_refuses_a_path_that_an_unset_variable_or_a_slip_has_made(run, words, code):
+    run("put /a/b 1")
+    run(f"rm -r {words} --apply", code=code)
+    assert run("get /a/b") == "1\n"
 
 
 def test_put_creates_a_deep_key_in_one_txn_and_then_sets_it(run, tmp_path):
@@ -125,8 +150,8 @@ def test_a_value_never_names_a_server_or_a_file(run, command, value):
 @pytest.mark.parametrize(
     ("line", "way"),
     [
-        ("shell rm /a", "did you mean delete?"),
-        ("del /a", "zkstore shell delete /a"),
+        ("shell del /a", "did you mean delete?"),
+        ("del /a", "zkstore rm /a"),
         ("shell cp /a /b", "/b --file -"),
         ("shell multi", "zkstore push"),
         ("shell edit /a", "--file FILE"),

@@ -55,7 +55,7 @@ _WITHOUT_SERVER: Final = (
 _WITH_SOURCE: Final = ("inspect", "export", "restore", "diff")
 """The commands that take a server as an argument. They get only the login."""
 _WITH_CHROOT: Final = (
-    *("shell", "get", "put", "ls", "tree", "watch", "locks", "lock"),
+    *("shell", "get", "put", "rm", "ls", "tree", "watch", "locks", "lock"),
     *("push", "follow", "hosts", "access", "forget"),
 )
 """The commands that take a chroot after the servers. The others take the server's own paths."""
@@ -64,12 +64,12 @@ _NEED_NO_ARGUMENT: Final = (
     *("serve", "status", "top", "limits", "link", "shell", "locks", "tree", "manual", "failpoints"),
     *("whoami", "services", "getEphemerals"),
 )
-_HARD_TO_UNDO: Final = ("reset", "forget", "end", "refuse", "takeover", "deleteall")
+_HARD_TO_UNDO: Final = ("reset", "forget", "end", "refuse", "takeover", "deleteall", "rm")
 """A mistyped name may have meant something else, so it leads only to the help of these commands."""
 
 _FIELD: Final = r"\{(?P<name>[\w-]+)(?::(?P<default>[^}]*))?\}"
 _COMMAND: Final = r"(?m:^  |\| )zkstore (?P<command>[a-z][\w-]*+)(?! --help)"
-_WRITE: Final = r"zkstore (put|shell create|shell delete) \{1:"
+_WRITE: Final = r"zkstore (put|rm|shell create) \{1:"
 _ADDRESS: Final = r"\S+:\d+(/\S*)?"
 _OPTION: Final = re.compile(r"--?(?P<name>[A-Za-z?][\w-]*)(?:=(?P<value>.*))?", re.DOTALL)
 
@@ -244,6 +244,8 @@ def _two_words(guess: _Guess) -> Iterator[_Reading]:
             yield thing, later
     for name in guess.options:
         yield f"{first} -{name}", arguments
+    if guess.command:
+        yield f"{first} --", arguments
     for index, word in enumerate(arguments[2:], 2):  # as in `set KEY VALUE NX`
         yield f"{first} -{_OPTIONS.get(word.lower(), word.lower())}", arguments[:index] + arguments[index + 1 :]
 

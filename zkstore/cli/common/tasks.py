@@ -116,7 +116,7 @@ To see who you are:
   zkstore shell whoami
 To log in, add a user, or require a login, see:
   zkstore manual security""",
-    "user add, account add": """\
+    "user add, account add, access add-user, access adduser, access create-user, access useradd": """\
 A login is a certificate or a password. To give a program its own certificate, in the folder of `zkstore init`:
   zkstore init --client {1:NAME}
 To preview a password for a person or an HTTP program in a role, which --apply then makes:
@@ -124,7 +124,7 @@ To preview a password for a person or an HTTP program in a role, which --apply t
 For SASL users, and for a server without roles, see:
   zkstore manual security""",
     "user remove, account remove, acl remove, role remove, permission remove, role revoke-permission, user revoke-role,"
-    " cert remove, certificate remove, access remove": _REVOKE,
+    " cert remove, certificate remove, access remove, access remove-user, access delete-user": _REVOKE,
     "password, user passwd, user password, user set, password set": _PASSWORD,
     "acl, permission, policy, right, user grant-role, user grant, role grant-permission, role grant, auth can-i,"
     " access list, access add": _GRANT,
@@ -337,7 +337,7 @@ To keep a subtree in files, and run a command after each change:
     "watch -R": """\
 To print each change in a subtree:
   zkstore watch -R {1:/} --data""",
-    "watch -exec, watch -type, watch -key, template, render, sidecar, mirror, make-mirror, mount": """\
+    "watch --, watch -exec, watch -type, watch -key, template, render, sidecar, mirror, make-mirror, mount": """\
 zkstore renders no templates. To keep a subtree in files, and run a command after each change:
   zkstore follow {path:/PATH} DIR -- {--:COMMAND}""",
     "pull, clone, fetch, download, downconfig": """\
@@ -389,14 +389,14 @@ To replace a server's host, dead or alive, in the folder of `zkstore init`:
   zkstore init --replace OLD NEW
 To replace a znode's data:
   zkstore put {path:/PATH} VALUE""",
-    "del, delete, rm, remove, unset, unlink, rmdir, drop": """\
+    "del, delete, remove, unset, unlink, rmdir, drop, rm -f": """\
 To delete a znode that has no children:
-  zkstore shell delete {1:/PATH}
-To count what a deletion of the whole subtree would take; without --dry-run, it deletes:
-  zkstore shell deleteall {1:/PATH} --dry-run""",
-    "del -R, delete -R, rm -R, remove -R, rmr, deltree, flush, flushall, flushdb, clear, truncate": """\
-To count what a deletion of a whole subtree would take; without --dry-run, it deletes:
-  zkstore shell deleteall {1:/PATH} --dry-run""",
+  zkstore rm {1:/PATH}
+To preview deleting the whole subtree, which --apply then does:
+  zkstore rm -r {1:/PATH}""",
+    "del -R, delete -R, remove -R, rmr, deltree, flush, flushall, flushdb, clear, truncate": """\
+To preview deleting a whole subtree, which --apply then does:
+  zkstore rm -r {1:/PATH}""",
     "cp, copy, mv, move, rename": _NO_RENAME,
     "push, apply, upload, upconfig, commit, deploy": f"""\
 {_PUSH}

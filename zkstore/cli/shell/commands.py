@@ -26,7 +26,7 @@ _REPLACEMENTS: Final = {
     "exists": "stat",
     "cat": "get",
     "mkdir": "create",
-    **dict.fromkeys(("rm", "del", "remove"), "delete"),
+    **dict.fromkeys(("del", "remove"), "delete"),
 }
 
 

@@ -96,6 +96,16 @@ PAGES: Final[Mapping[str, HelpPage]] = {
             "--dry-run": "only count the znodes, and name the live ephemerals among them",
         },
     ),
+    "rm": HelpPage(
+        "delete a znode or a subtree",
+        "rm /app/config",
+        {
+            "-r": "with all below it; without --apply, only count the znodes, and name the live ephemerals",
+            "-R": "the same as -r",
+            **_VERSION,
+            "--apply": "with -r: delete the subtree",
+        },
+    ),
     "tree": HelpPage(
         "draw a znode and all below it",
         "tree /app --depth 2",

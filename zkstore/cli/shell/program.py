@@ -120,9 +120,7 @@ def add_arguments(parser: Parser, is_online: Callable[[argparse.Namespace], bool
     """Add the options that apply to all of the shell's commands."""
     add_server_arguments(parser, is_online)
     parser.set_defaults(typed=())
-    parser.add_argument(
-        "-r", "--read-only", dest="read_only", action="store_true", help="accept a read-only server that has no quorum"
-    )
+    parser.add_flag("--read-only", text="accept a read-only server that has no quorum")
     parser.add_argument(
         "-waitforconnection",
         "--wait",
@@ -143,6 +141,7 @@ def _parser() -> Parser:
         usage="[options] [COMMAND ARGUMENTS...]",
     )
     add_arguments(parser, lambda options: options.command[:1] != ["help"])
+    parser.add_argument("-r", dest="read_only", action="store_true", help="--read-only, as in zkCli.sh")
     parser.add_argument(
         "command",
         metavar="COMMAND ARGUMENTS",

@@ -10,7 +10,7 @@ from contextlib import suppress
 from typing import Final
 
 from zkstore.cli.common.progress import progress_to_stderr
-from zkstore.cli.common.terminal import RAW_AT_TERMINAL, can_redraw, clear_status, on_a_line
+from zkstore.cli.common.terminal import RAW_AT_TERMINAL, can_redraw, clear_status, counted, on_a_line
 from zkstore.cli.shell import data_file, formatting, history
 from zkstore.cli.shell.formatting import CommandResult
 from zkstore.cli.shell.shell import Shell
@@ -19,7 +19,7 @@ from zkstore.client.operations import Operations
 from zkstore.client.transaction import in_batches
 from zkstore.client.watch_table import EventReceiver
 from zkstore.common.progress import CountReport
-from zkstore.errors import ClientError, NoAuthError, NoNodeError, RequestError
+from zkstore.errors import ClientError, NoAuthError, NoNodeError, NotEmptyError, RequestError
 from zkstore.model.acl import OPEN_ACL, READ
 from zkstore.model.escaping import escape_line, is_text
 from zkstore.model.paths import ROOT, is_reserved
@@ -28,6 +28,7 @@ from zkstore.model.text_paths import child_of
 lazy from zkstore.cli.shell import recursive_writes, tree_data
 lazy from zkstore.client import internals
 
+_RECURSIVE: Final = ("-r", "-R")
 LISTS_AT_ONCE: Final = 100
 """How many listings are pipelined, so that they share one round trip to a distant server."""
 
@@ -212,6 +213,23 @@ async def _deleteall(shell: Shell, line: CommandLine) -> CommandResult:
     return await recursive_writes.delete_all(shell, client, top, batch, is_dry_run=is_dry_run)
 
 
+async def _rm(shell: Shell, line: CommandLine) -> CommandResult:
+    path = check_path(line.word(0))
+    if line.flags.isdisjoint(_RECURSIVE):
+        try:
+            return await _delete(shell, line)
+        except NotEmptyError:
+            raise ClientError(f"{path} has children, so nothing was deleted; -r previews deleting them too") from None
+    if "-v" in line.values:
+        raise UsageError("-v is for one znode, and not for -r")
+    if "--apply" in line.flags:
+        result = await _deleteall(shell, line)
+        assert isinstance(result.value, int), "it is the number of znodes"
+        return result._replace(notice=f"Deleted {counted(result.value, 'znode')}")
+    result = await _deleteall(shell, line._replace(flags=frozenset(["--dry-run"])))
+    return result._replace(text=f"{result.text}. To delete them, add --apply")
+
+
 async def _delete_at_once(shell: Shell, top: str) -> int | None:
     """Delete a user's subtree in one txn. Return the number of znodes, or None if nothing was deleted."""
     server_path = internals.chroot_of(shell.client).to_server(top)
@@ -336,6 +354,15 @@ COMMANDS = (
         _deleteall,
         flags=("--dry-run",),
         value_options=("-b",),
+        min_words=1,
+        max_words=1,
+    ),
+    Command(
+        "rm",
+        "[-r|-R] [-v version] path [--apply]",
+        _rm,
+        flags=(*_RECURSIVE, "--apply"),
+        value_options=("-v",),
         min_words=1,
         max_words=1,
     ),

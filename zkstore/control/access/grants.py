@@ -1,6 +1,7 @@
 """Grants access on one znode, or on a subtree wherever another identity has it. No grant guesses what is a secret."""
 
 from collections.abc import Callable, Collection
+from shlex import quote
 
 from zkstore.client import internals, new_acls
 from zkstore.control.access import rules, subtrees
@@ -22,7 +23,7 @@ async def on_znode(stored: StoredAcls, path: str, entry: Acl, *, may_have_childr
     if stat.num_children and not may_have_children:
         raise ClientError(
             f"{path} has children, so nothing was changed. Add --like OTHER to grant, on each znode, what OTHER has"
-            f" there (`zkstore access {path}` shows who has what), or --only to change {path} alone"
+            f" there (`zkstore access {quote(path)}` shows who has what), or --only to change {path} alone"
         )
     subtrees.refuse_lockout(stored, path, acl, rules.with_entry(acl, entry))
 
@@ -115,7 +116,7 @@ def _require_other(grant: Grant, top: str, found: Findings) -> None:
         reason = f"{other} has none of {perm_letters(grant.entry.perms)} at or below {top}"
     else:
         reason = f"no ACL at or below {top} names {other}"
-    raise ClientError(f"{reason}, so nothing was changed. `zkstore access {top}` shows the names in its ACLs")
+    raise ClientError(f"{reason}, so nothing was changed. `zkstore access {quote(top)}` shows the names in its ACLs")
 
 
 def _notes(stored: StoredAcls, path: str, acl: tuple[Acl, ...], entry: Acl) -> list[str]:
