@@ -65,7 +65,7 @@ def test_a_typical_zoo_cfg_loads_without_warnings(tmp_path: Path) -> None:
         "maxCnxns=500",
         "maxSessionTimeout=-1",
         "autopurge.snapRetainCount=5",
-        "autopurge.purgeInterval=24",
+        "autopurge.purgeInterval=0",
         "electionAlg=3",
         "preAllocSize=65536",
         "forceSync=yes",
@@ -408,6 +408,7 @@ def test_unsupported_settings_that_users_would_miss_get_a_warning(tmp_path: Path
         "throttled_op_wait_time=5",
         "sessionRequireClientSASLAuth=true",
         "requireClientAuthScheme=sasl",
+        "autopurge.purgeInterval=24",
     )
 
     assert [line.replace(str(tmp_path), "") for line in warnings] == [
@@ -418,6 +419,8 @@ def test_unsupported_settings_that_users_would_miss_get_a_warning(tmp_path: Path
         " zkstore always drops that connection's waiting requests",
         "/zoo.cfg:9: requireClientAuthScheme=sasl: it has no effect, so clients can connect without a login;"
         " to require a SASL login, set sessionRequireClientSASLAuth=true",
+        "/zoo.cfg:10: autopurge.purgeInterval=24: zkstore deletes old logs and snapshots when they exceed a size limit"
+        " (zkstore.historyBytesMax), not on a schedule",
         "/zoo.cfg:7: throttled_op_wait_time: without request_throttle_max_requests no request waits",
         "/zoo.cfg:8: sessionRequireClientSASLAuth=true: without java.security.auth.login.config nobody can log in, and"
         " every request is refused",

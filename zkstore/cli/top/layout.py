@@ -78,7 +78,7 @@ def peak(load: Row) -> Row | None:
 def _title(load: Row) -> str:
     duration_s = max((server.get("duration_ms", 0) for server in load["servers"]), default=0) / 1000
     if load["time_ms"] is None:
-        return "No server answers"
+        return "No server has told its load"
     if load["minute_ms"] is not None:
         when = f"The minute from {_clock(load['minute_ms'])}"
     else:

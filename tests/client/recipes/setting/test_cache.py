@@ -137,7 +137,9 @@ def test_an_invalid_cache_is_ignored_and_a_failed_write_is_logged_once(shared, f
             cache_of(reader, file).write(b"-1")
             async with in_outage(reader) as (client, _):
                 client._session.connect_timeout_ms = 1
-                with pytest.raises(ConnectionLossError, match="has no default"):
+                with pytest.raises(
+                    ConnectionLossError, match="has no valid value in .* so start it once with a server"
+                ):
                     await client.setting("/a", int, validate=lambda value: value > 0, cache=file).__aenter__()
             assert "the cached value of /a is invalid: validate refuses -1" in caplog.text
             async with reader.setting("/a", int, default=0, cache=file / "below-a-file") as setting:
@@ -335,3 +337,8 @@ def test_a_value_is_synced_before_it_gets_the_name_and_the_folder_afterwards(fil
     monkeypatch.setattr(system, "sync_all", lambda fd: synced.append((os.fstat(fd).st_ino, file.exists())))
     CacheFile(file, parse("zk1"), "/a").write(b"1")
     assert synced == [(file.stat().st_ino, False), (file.parent.stat().st_ino, True)]
+
+
+def test_a_program_that_waits_for_a_server_learns_how_to_start_without_one() -> None:
+    with pytest.raises(ConnectionLossError, match="connect with wait=False"):
+        connect_blocking(CLOSED, connect_timeout_ms=1).__enter__()
