@@ -138,7 +138,7 @@ def test_an_invalid_cache_is_ignored_and_a_failed_write_is_logged_once(shared, f
             async with in_outage(reader) as (client, _):
                 client._session.connect_timeout_ms = 1
                 with pytest.raises(
-                    ConnectionLossError, match="has no valid value in .* so start it once with a server"
+                    ConnectionLossError, match=r"has no valid value in .* so start it once with a server"
                 ):
                     await client.setting("/a", int, validate=lambda value: value > 0, cache=file).__aenter__()
             assert "the cached value of /a is invalid: validate refuses -1" in caplog.text
