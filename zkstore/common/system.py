@@ -639,27 +639,44 @@ def owners_of_connection(pids: Iterable[int], port: int, peer_port: int) -> set[
     return owners
 
 
-def user_of_socket(local: tuple[str, int], remote: tuple[str, int]) -> int | None:
-    """Return the user id of this machine's TCP socket with these two ends, or None if the system does not tell.
+class SocketUsers:
+    """Tells which user holds one of this machine's TCP sockets. From the first question on, it holds a descriptor.
 
-    Return -1 if its program has closed it, because the kernel may then call it root's.
     Source: Linux, sock_diag(7) and linux/inet_diag.h. Unlike /proc/net/tcp, it finds one socket without listing all.
     """
-    if not _is_linux():
-        return None
-    family = socket.AF_INET6 if ":" in local[0] else socket.AF_INET
-    ports = struct.pack("!HH", local[1], remote[1])
-    try:
-        hosts = [socket.inet_pton(family, host) for host, _ in (local, remote)]
-        query = _DIAG_QUERY.pack(family, socket.IPPROTO_TCP, _DIAG_ANY, ports, *hosts, _DIAG_ANY, _DIAG_ANY)
-        with socket.socket(_AF_NETLINK, socket.SOCK_DGRAM, _NETLINK_SOCK_DIAG) as kernel:
+
+    def __init__(self) -> None:
+        self._kernel: socket.socket | None = None
+
+    def user_of(self, local: tuple[str, int], remote: tuple[str, int]) -> int | None:
+        """Return the user id of the socket with these two ends, or None if the system does not tell.
+
+        Return -1 if its program has closed it, because the kernel may then call it root's.
+        """
+        if not _is_linux():
+            return None
+        family = socket.AF_INET6 if ":" in local[0] else socket.AF_INET
+        ports = struct.pack("!HH", local[1], remote[1])
+        try:
+            hosts = socket.inet_pton(family, local[0]), socket.inet_pton(family, remote[0])
+            query = _DIAG_QUERY.pack(family, socket.IPPROTO_TCP, _DIAG_ANY, ports, *hosts, _DIAG_ANY, _DIAG_ANY)
+            if self._kernel is None:
+                self._kernel = socket.socket(_AF_NETLINK, socket.SOCK_DGRAM, _NETLINK_SOCK_DIAG)
+            kernel = self._kernel
             kernel.send(_DIAG_HEADER.pack(_DIAG_HEADER.size + len(query), _SOCK_DIAG_BY_FAMILY, _NLM_F_REQUEST) + query)
             kind, user_id, inode = _DIAG_REPLY.unpack_from(kernel.recv(_DIAG_REPLY_BYTES_MAX, socket.MSG_DONTWAIT))
-    except OSError, struct.error:
-        return None
-    if kind != _SOCK_DIAG_BY_FAMILY:
-        return None
-    return int(user_id) if inode else -1
+        except OSError, struct.error:
+            self.close()  # A late reply must not be taken for the answer to the next question.
+            return None
+        if kind != _SOCK_DIAG_BY_FAMILY:
+            return None
+        return int(user_id) if inode else -1
+
+    def close(self) -> None:
+        """Release the descriptor."""
+        if self._kernel is not None:
+            self._kernel.close()
+            self._kernel = None
 
 
 def wait_for_signal(numbers: Collection[int]) -> tuple[int, bool]:

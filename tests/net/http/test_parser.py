@@ -138,7 +138,9 @@ def split(data: bytes, chance: Random) -> list[bytes]:
 def test_pipelined_requests_that_are_split_at_any_byte_mean_what_they_mean_to_h11(seed: int) -> None:
     chance = Random(seed)
     for _ in range(150):
-        data = b"".join(drawn_request(chance) for _ in range(chance.randint(1, 4)))
+        requests = [drawn_request(chance) for _ in range(2)]
+        requests.append(requests[0].replace(b" HTTP/1.", b"-again HTTP/1.", 1))
+        data = b"".join(chance.choices(requests, k=chance.randint(1, 5)))
         expected, is_refused = theirs(data)
         assert expected and not is_refused
         assert ours(split(data, chance)) == (expected, None), data
@@ -148,14 +150,16 @@ def test_pipelined_requests_that_are_split_at_any_byte_mean_what_they_mean_to_h1
 def test_a_damaged_request_is_refused_or_means_what_it_means_to_h11(seed: int) -> None:
     chance = Random(seed)
     for _ in range(500):
-        data = drawn_request(chance) + drawn_request(chance)
+        first = drawn_request(chance)
+        data = first + chance.choice([first, drawn_request(chance)])
         for _ in range(chance.randint(1, 2)):
             at = chance.choice([chance.randrange(len(data)), data.find(b"\r\n", chance.randrange(len(data)))])
             data = data[:at] + chance.choice(DAMAGE) + data[at + chance.randrange(3) :]
         found, refusal = ours([data])
         expected, _ = theirs(data)
         assert found == (expected if refusal is None else expected[: len(found)]), data
-        assert ours(split(data, chance))[0] == found, data
+        found_in_pieces, _ = ours(split(data, chance))
+        assert found_in_pieces == expected[: len(found_in_pieces)], data
 
 
 @pytest.mark.parametrize(

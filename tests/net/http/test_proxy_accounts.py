@@ -4,12 +4,15 @@ import os
 import socket
 import subprocess
 import sys
+from contextlib import closing
 from pathlib import Path
+from unittest.mock import Mock
 from urllib.parse import urlsplit
 
 import pytest
 
 from tests.waiting import DEADLINE_S
+from zkstore.common.system import SocketUsers
 from zkstore.net import locality
 from zkstore.testing.servers import Server
 
@@ -41,16 +44,17 @@ def test_another_account_needs_a_login_for_znodes_but_not_for_probes(tmp_path: P
 def test_the_servers_own_account_and_root_are_trusted(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("os.geteuid", lambda: 1234)
     for user_id, is_another in ((1234, False), (0, False), (None, False), (1235, True)):
-        monkeypatch.setattr("zkstore.common.system.user_of_socket", lambda *_, found=user_id: found)
-        assert locality.is_of_another_account(("127.0.0.1", 1), ("127.0.0.1", 2)) == is_another
+        users = Mock(user_of=Mock(return_value=user_id))
+        assert locality.is_of_another_account(users, ("127.0.0.1", 1), ("127.0.0.1", 2)) == is_another
 
 
 def test_a_connection_that_its_caller_has_closed_does_not_count_as_roots() -> None:
     with (
         socket.create_server(("127.0.0.1", 0)) as listener,
         socket.create_connection(listener.getsockname()) as caller,
+        closing(SocketUsers()) as users,
     ):
         ends = caller.getsockname(), listener.getsockname()
-        assert not locality.is_of_another_account(*ends)
+        assert not locality.is_of_another_account(users, *ends)
         caller.close()
-        assert locality.is_of_another_account(*ends)
+        assert locality.is_of_another_account(users, *ends)

@@ -5,6 +5,7 @@ user, and later requests check only that znode. A user whom no ACL names any mor
 """
 
 from collections.abc import Callable, Iterable
+from operator import attrgetter
 from typing import Final
 
 import trio
@@ -14,6 +15,7 @@ from zkstore.model.acl import Acl, Identity
 from zkstore.model.tree import ACLS_HELD_MAX, Tree
 
 _USERS_MAX: Final = 4096
+_IDENTITY_OF: Final = attrgetter("scheme", "id")
 
 
 class DigestUsers:
@@ -50,4 +52,4 @@ def _first_that_names(znodes: Iterable[tuple[bytes, tuple[Acl, ...]]], user: Ide
 
 
 def _names(acl: tuple[Acl, ...], user: Identity) -> bool:
-    return any((entry.scheme, entry.id) == user for entry in acl)
+    return user in map(_IDENTITY_OF, acl)
