@@ -21,6 +21,7 @@ GROUPS: Final = {
         "benchmark": Command("bench.benchmark", "measure a server, or an ensemble with --servers 3"),
         "bench-request-path": Command("bench.request_path", "measure what a request costs in the replica alone"),
         "bench-fairness": Command("bench.bystander", "measure how long a light client waits beside heavy ones"),
+        "bench-http": Command("bench.http_benchmark", "compare the HTTP API with Consul and etcd"),
         "bench-client": Command("bench.client_benchmark", "compare the client with kazoo"),
         "bench-mirror": Command("bench.mirror_benchmark", "compare the client's mirror with TreeCache, or time follow"),
     },
