@@ -21,6 +21,7 @@ from zkstore.net.peers.dialler import Dialler
 from zkstore.net.peers.frames import MAGIC
 from zkstore.net.peers.tls import CertificateNames, PeerTls
 from zkstore.net.resolver import RESOLVER, reason
+from zkstore.net.tls import streams
 from zkstore.net.tls.channel import is_hang_up
 from zkstore.protocol import jute
 
@@ -151,7 +152,7 @@ async def find_leader(
         raise NoLeaderError([reasons[number] for number in sorted(reasons)])
     links.sort(key=lambda link: link.interpreter.epoch)
     for link in links[:-1]:
-        await trio.aclose_forcefully(link.stream)
+        await streams.discard(link.stream)
     return links[-1]
 
 
@@ -196,10 +197,10 @@ async def _probe(server_id: int, dialler: Dialler, interpreter: LeaderAdapter, p
         if not interpreter.epoch:
             raise PeerMessageError(_timeout_reason(proof))
     except trio.BrokenResourceError as error:
-        await trio.aclose_forcefully(stream)
+        await streams.discard(stream)
         raise _broken_error(error, proof) from error
     except BaseException:
-        await trio.aclose_forcefully(stream)
+        await streams.discard(stream)
         raise
     return ApacheLink(server_id, dialler.text, stream, interpreter)
 

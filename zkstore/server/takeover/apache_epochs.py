@@ -13,6 +13,7 @@ from zkstore.errors import ProtocolError
 from zkstore.model.zxid import epoch_of
 from zkstore.net import apache_link
 from zkstore.net.peers.dialler import Dialler
+from zkstore.net.tls import streams
 from zkstore.net.tls.certificates import Certificates
 from zkstore.protocol import jute
 from zkstore.server.config.ensemble_config import EnsembleConfig
@@ -78,7 +79,7 @@ class EpochReader:
         except ProtocolError as error:
             trouble = str(error)
         finally:
-            await trio.aclose_forcefully(stream)
+            await streams.discard(stream)
         return Answer(is_listening=True, trouble=trouble)
 
     async def _read_vote(self, stream: trio.abc.Stream) -> int:
