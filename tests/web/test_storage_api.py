@@ -21,6 +21,7 @@ from zkstore.model.acl import ADMIN, ALL, CREATE, READ, WRITE, Acl, digest_id
 from zkstore.server.runtime import descriptors
 from zkstore.testing.servers import Ensemble, Server
 from zkstore.web.storage_api import subtrees
+from zkstore.web.writing import storage_sessions
 
 STORAGE = "/api/v1/storage"
 EVERYBODY = Acl(ALL, "world", "anyone")
@@ -689,3 +690,78 @@ def test_a_wait_outlasts_a_new_leader_but_not_the_quorum(connect: Connect) -> No
         web.begin_wait("/shop")
         ensemble.partition()
         assert web.reply().status == 503
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize("method", ["GET", "PUT"])
+def test_a_server_that_lags_does_not_call_a_new_password_wrong(
+    connect: Connect, monkeypatch: pytest.MonkeyPatch, method: str
+) -> None:
+    monkeypatch.setattr("zkstore.web.app._SYNC_S", 0.3)
+    proxied = {"x_forwarded_for": "10.0.0.7"}
+    with Ensemble(3, admin_port=0) as ensemble:
+        lagging, other = ensemble.followers()
+        ann, stranger = connect(lagging), connect(lagging, "eve")
+        assert ann.ask(method, "/shop", **proxied).status == 403
+
+        with monkeypatch.context() as patch:  # This server cannot tell yet that it is cut off.
+            patch.setattr("zkstore.web.factory.ServerView.is_serving", lambda _: True)
+            patch.setattr("zkstore.web.factory.ServerView.has_quorum", lambda _: True)
+            ensemble.partition([ensemble.leader(), other])
+            with connect_blocking(other.address) as client:
+                client.create("/shop", acl=[entry(ALL, "ann")])
+            assert ann.ask(method, "/shop", **proxied).status == 503
+
+        ensemble.heal()
+        ensemble.wait_until_serving()
+        monkeypatch.undo()
+        assert [each.ask(method, "/shop", **proxied).status for each in (ann, stranger)] == [200, 403]
+
+
+# --- the sessions of writers ----------------------------------------------------------------------
+
+
+def test_many_logins_write_at_once_and_the_least_recently_used_session_makes_room(
+    connect: Connect, server: Server, client: BlockingClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(storage_sessions, "_SESSIONS_MAX", 100)
+    for group in "ab":
+        programs = [connect(server, f"{group}{number}") for number in range(100)]
+        for program in programs:
+            program.send("PUT", "/shop", b"new")
+        assert [program.reply().status for program in programs] == [200] * 100
+    wait_until(lambda: len(server.sessions) == 1 + 100)
+    assert client.exists("/shop").version == 200
+
+
+def test_a_write_after_its_session_has_expired_gets_another(
+    web: Program, server: Server, client: BlockingClient
+) -> None:
+    for _ in range(3):
+        assert web.ask("PUT", "/shop", b"new").status == 200
+        (session_id,) = set(server.sessions) - {client.session_id}
+        server.expire(session_id)
+
+
+def test_long_values_of_one_login_all_arrive(connect: Connect, server: Server, client: BlockingClient) -> None:
+    programs = [connect(server) for _ in range(12)]
+    for number, program in enumerate(programs):
+        program.send("POST", f"/shop/{number}", bytes([number]) * 900_000)
+    assert [program.reply().status for program in programs] == [201] * 12
+    assert all(client.get(f"/shop/{number}")[0] == bytes([number]) * 900_000 for number in range(12))
+
+
+def test_an_unused_session_is_closed(connect: Connect, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(storage_sessions, "LINGER_S", 0)
+    monkeypatch.setattr("zkstore.client.session.frames.PING_S_MAX", 0.02)
+    with Server(admin_port=0) as server:
+        assert connect(server).ask("POST", "/shop", b"").status == 201
+        wait_until(lambda: not server.run(lambda service: service.port.inner.by_connection))
+        assert server.sessions == []  # One that was only dropped would stay until it expires.
+
+
+@pytest.mark.parametrize("path", ["/api/", "/api/v1/kv/shop", "/v1/kv/shop"])
+def test_a_guessed_path_names_the_right_one(web: Program, path: str) -> None:
+    web.link.request("GET", path)
+    reply = web.reply()
+    assert reply.status == 404 and STORAGE.encode() in reply.content

@@ -8,7 +8,7 @@ import trio
 from trio.testing import MockClock, wait_all_tasks_blocked
 
 from zkstore.net.http.messages import HttpError
-from zkstore.net.http.slots import GRACE_S, Slot, Slots
+from zkstore.net.http.slots import GRACE_S, LONG_GRACE_S, Slot, Slots
 
 pytestmark = pytest.mark.trio
 
@@ -17,6 +17,7 @@ pytestmark = pytest.mark.trio
 class Client:
     since_s: float = math.inf
     has_input: bool = False
+    is_sending: bool = False
 
 
 async def filled(*addresses: str) -> tuple[Slots, list[Slot]]:
@@ -26,7 +27,7 @@ async def filled(*addresses: str) -> tuple[Slots, list[Slot]]:
 
 
 def closed(taken: list[Slot]) -> list[int]:
-    return [number for number, slot in enumerate(taken) if slot.scope.cancel_called]
+    return [number for number, slot in enumerate(taken) if slot not in slot._slots.taken]
 
 
 async def test_the_address_with_most_silent_connections_loses_its_oldest(autojump_clock: MockClock) -> None:
@@ -41,6 +42,25 @@ async def test_a_client_has_some_seconds_before_it_is_evicted(autojump_clock: Mo
     await slots.take("a", Client())
     assert closed(taken) == [0]
     assert trio.current_time() == pytest.approx(GRACE_S, abs=0.05)
+
+
+async def test_a_client_that_reads_a_response_has_longer(autojump_clock: MockClock) -> None:
+    slots, taken = await filled(*"aaaa")
+    for slot in taken:
+        slot.client.is_sending = True
+    await slots.take("a", Client())
+    assert trio.current_time() == pytest.approx(LONG_GRACE_S, abs=0.05)
+
+
+async def test_while_slots_are_free_only_a_long_silence_makes_room(autojump_clock: MockClock) -> None:
+    slots = Slots(16)
+    taken = [await slots.take("a", Client(number / 1000)) for number in range(14)]
+    await trio.sleep(LONG_GRACE_S - 1)
+    await slots.take("a", Client())
+    assert closed(taken) == []
+    await trio.sleep(2)
+    await slots.take("a", Client())
+    assert closed(taken) == [0]
 
 
 async def test_a_connection_that_waits_for_the_server_or_is_protected_stays(autojump_clock: MockClock) -> None:
@@ -63,6 +83,17 @@ async def test_a_crowded_port_ends_each_connection_with_its_response_except_thos
     assert not any(slot.must_make_room for slot in taken)
     await slots.take("a", Client())
     assert [slot.must_make_room for slot in taken] == [False] + [True] * 13
+
+
+async def test_at_a_crowded_port_programs_keep_their_connections_while_the_waiters_pool_has_places() -> None:
+    slots = Slots(8, waiters_max=2)
+    kept = []
+    for _ in range(10):
+        slot = await slots.take("a", Client())
+        slot.ask_for_place()
+        kept.append(not slot.must_make_room)
+    assert (kept, len(slots.waiters)) == ([True] * 8 + [False] * 2, 2)
+    slot.begin_wait(["ann"])  # A request that waits has the better claim.
 
 
 async def test_turns_are_passed_on_in_order_also_by_a_closed_connection(

@@ -11,7 +11,8 @@ This package handles connections, limits, request validation and sending respons
     slots, memory       the limits on connections and memory
     waiter_pool         the limits on requests that wait for a change
     parser              finds the requests in a connection's bytes, and `response_head` writes the heads of responses
-    wire                the sockets, with TLS and timeouts
+    wire, pace          the sockets, with TLS and timeouts, and how many of them go on at once
+    workers             reuses the tasks of connections
     streaming           sends the content that is produced while it is sent
     connection, server  serve one connection, and accept connections
 """

@@ -3,6 +3,9 @@
 A connection with a place does not count against the port's `slots`. It keeps its place after the response, because its
 client will soon wait again. If no place is free, a new waiter takes the place of a connection that is not waiting, and
 that one counts against the slots again. So only the requests that wait now can make the pool refuse another.
+
+At a crowded port, a program's connection gets a free place even before it waits. Otherwise a fleet would connect anew
+for each request, and be too busy with handshakes ever to begin waiting.
 """
 
 from collections import Counter
@@ -54,6 +57,11 @@ class WaiterPool:
             del self._resting[next(iter(self._resting))]
         self._waiting[connection] = logins
         self._counts.update(logins)
+
+    def offer_place(self, connection: Hashable) -> None:
+        """Give a connection a free place, if there is one, although it does not wait now."""
+        if connection not in self and self._add_place() is None:
+            self._resting[connection] = None
 
     def _add_place(self) -> str | None:
         """Reserve another place, or return why there is none."""
