@@ -13,7 +13,7 @@ from zkstore.replica.load.accounting import MINUTE_MS
 from zkstore.replica.replica import Replica
 from zkstore.server import events
 from zkstore.server.health.facts import Facts
-from zkstore.server.health.judgement import Health, judge, judge_reports, lags_of
+from zkstore.server.health.judgement import Health, judge, judge_reports, lacks_quorum, lags_of
 from zkstore.server.http_rights import HttpRights
 from zkstore.server.load import load_merging, load_report
 from zkstore.server.metrics.reading import for_web_ui
@@ -30,7 +30,8 @@ def heartbeat(view: ServerView, replica: Replica) -> dict[str, Any]:
     `doubt` says why this server's znodes and sessions may be out of date, or is "". See `static/freshness.js`.
     """
     if not view.is_serving():
-        return {"mode": "not serving", "doubt": "election" if view.expects_leader() else "no quorum"}
+        is_election = view.expects_leader() and not lacks_quorum(view.facts())
+        return {"mode": "not serving", "doubt": "election" if is_election else "no quorum"}
     overview = view.overview()
     return {
         "mode": overview.mode,

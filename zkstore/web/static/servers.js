@@ -44,8 +44,8 @@ export class ServersView {
       h("div", { class: "title" }, h("h1", {}, found.mode === "standalone" ? "Server" : "Servers"), h("span", { class: "tag" }, found.zxid ? claim(found.mode) : found.mode)),
       faultsShown(overview) ?? (health?.summary && h("p", { class: "quiet" }, claim(sentence(health.summary)))),
       silenceNotice(overview, "So its state, its events and its load are unknown, also for the past hour."),
-      load && h("div", { class: "cards graphs" }, GRAPHS.map(([name, field, said]) => hourChart(name, load, { value: (row) => row[field], said }, h("strong", {}, said(load.total[field]))))),
       found.members.length ? h("div", { class: "scrolled" }, members(found.members, load?.servers ?? [], health?.faults ?? [], states)) : null,
+      load && h("div", { class: "cards graphs" }, GRAPHS.map(([name, field, said]) => hourChart(name, load, { value: (row) => row[field], said }, h("strong", {}, said(load.total[field]))))),
       figures.digests_differing
         ? h("p", { class: "alarm", role: "alert" }, `This server's tree differed from the leader's after ${counted(figures.digests_differing, "txn")}. The server's log names the znodes; the leader's tree has replaced them.`)
         : null,
