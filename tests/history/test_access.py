@@ -150,7 +150,7 @@ def test_only_the_acls_from_the_named_znode_downwards_count(closed: bytes) -> No
 @pytest.mark.parametrize("is_now", [False, True])
 def test_a_znode_that_is_newer_than_a_search_is_found_only_in_the_current_tree(is_now: bool) -> None:
     today = CHAIN | {b"/a/b/c": RECREATED}
-    assert STRANGER.may_discover(tree_of(today, is_now=is_now), b"/a/b/c", today.get, {}) == is_now
+    assert STRANGER.may_discover(tree_of(today, is_now=is_now), b"/a/b/c", today.get, {}, b"/") == is_now
 
 
 def test_an_event_is_hidden_if_its_parent_is_deleted_during_the_check() -> None:

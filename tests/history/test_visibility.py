@@ -178,6 +178,9 @@ async def test_a_name_is_shown_by_the_acls_of_its_parent(
         assert (await caller.client.history.get_at("/app/dir/child", zxid))[0] == b"1"
         assert (await ask("znode", path="/app/dir/child", at=at))["size"] == 1
         assert (await ask("plan", what="since", path="/app/dir/child", at=at))["count"] == 1
+        assert await caller.txns("/app/dir/child") == await caller.events("/app/dir/child") != []
+        assert (await ask("changes", path="/app/dir/child", since=at))["changes"]
+        assert '"/app/dir/child"' in await caller.export("/app/dir/child", at)
 
 
 @pytest.mark.parametrize(

@@ -165,6 +165,20 @@ async def test_a_stopped_push_outlasts_its_host_and_leaves_its_folder_with_the_n
 
 
 @pytest.mark.trio
+@pytest.mark.parametrize(("top", "is_kept"), [("/app/shop", False), ("/app", False), ("/app/other", True)])
+async def test_a_stopped_push_leaves_its_folder_once_another_has_queued(
+    web: LiveWebUi, top: str, is_kept: bool
+) -> None:
+    async with trial(web) as pusher:
+        await answer(web, pusher, Verdict.FAILED)
+    async with connect(f"127.0.0.1:{web.port}") as pusher:
+        record = trials.record_path("/hosts", trials.record_name(pusher.session_id))
+        await pusher.create(record, trials.Record(top).encode(), ephemeral=True)
+    [entry], at_folder = await stops(web.browser())
+    assert at_folder == (entry if is_kept else None)
+
+
+@pytest.mark.trio
 @pytest.mark.parametrize("has_trials", ["false", "true"])
 async def test_each_txn_has_changes_unless_the_caller_asks_for_stopped_pushes(web: LiveWebUi, has_trials: str) -> None:
     async with trial(web) as pusher:
@@ -223,6 +237,7 @@ async def test_a_stop_without_a_failure_blames_only_what_the_log_shows(
             await web.client.delete(trials.record_path("/hosts", trials.record_name(pusher.session_id)))
     [entry], _ = await stops(web.browser())
     assert ([each["reason"] for each in entry["hosts"]], entry["is_aborted"]) == (reasons, cause == "--at-once")
+    assert entry["has_failed"] == (cause == "leaving")
 
 
 @pytest.mark.trio

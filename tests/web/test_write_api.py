@@ -311,6 +311,8 @@ async def test_an_undo_refuses_a_damaged_log_in_which_it_could_miss_a_change(tmp
                 file.write(b"ONLY")
         refused = await live.browser().ask("plan", what="since", path="/app", at=hex(begin))
         assert "log is damaged" in refused["error"]
+        for question in ("changes", "txns", "versions"):
+            assert (await live.browser().ask(question, path="/app", since=hex(begin)))["is_damaged"]
 
 
 async def test_an_undo_that_changes_acls_says_that_it_may_be_done_in_part(

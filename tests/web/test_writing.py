@@ -278,7 +278,7 @@ async def test_an_undo_keeps_the_group_and_the_number_of_hosts(tmp_path: Path) -
         plan = await trio.to_thread.run_sync(LiveUndo(trees, HistoryAccess((SUPER,)), b"/shop").of_last_change)
         await undo_review.carry_out(client, plan)
         assert (await client.get("/shop/a"))[0] == b"old"
-        assert (await live.browser().ask("hosts", path="/shop"))["expected_count"] == 3
+        assert (await live.browser().ask("hosts", path="/shop"))["fleet"]["expected_count"] == 3
 
 
 async def test_an_undone_listing_leaves_out_the_file_that_a_program_has_written(tmp_path: Path) -> None:

@@ -21,6 +21,7 @@ from zkstore.model import zxid as zxids
 from zkstore.model.acl import Acl
 from zkstore.model.paths import ancestors, is_at_or_below, join, name_of, parent_of
 from zkstore.model.record import acl_of, data_of, stat_of
+from zkstore.model.text_paths import overlap
 from zkstore.model.txns import CloseSessionTxn, CreateTxn, DeleteTxn, SetAclTxn, SetDataTxn, Txn, parts_of, paths_of
 from zkstore.protocol import segment as segments_
 
@@ -58,6 +59,8 @@ class StoppedPush(NamedTuple):
 
     Attributes:
         time_ms: when its trial ended.
+        has_failed: without it, the `objections` only name the hosts that had yet to answer. The log does not say
+            whether their time had run out, or the pusher was interrupted.
         is_aborted: another session has deleted its record, as `push --at-once` does.
         sources: the records of the znodes that all this is taken from, as they were in the trial.
         later_acls: the ACLs that these got during the trial.
@@ -66,6 +69,7 @@ class StoppedPush(NamedTuple):
     offer: Offer
     time_ms: int
     objections: list[Objection]
+    has_failed: bool
     is_aborted: bool
     sources: dict[bytes, bytes | None]
     later_acls: list[tuple[Acl, ...]]
@@ -98,6 +102,19 @@ def offer_at(trees: TreeHistory, zxid: int) -> Offer | None:
     source = trees.source()
     found = source.txns(zxid - 1, zxid) if zxid > source.info.start.zxid else ()
     return next((_offer_in(zxid, txn) for _, txn in found), None)
+
+
+def has_later_push(trees: TreeHistory, offer: Offer, top: bytes) -> bool:
+    """Return whether a push that concerns `top` has queued since this offer, even if it never got to its own."""
+    place = trees.current_record(parent_of(offer.path))
+    last_zxid = stat_of(place).pzxid if place else offer.zxid
+    for _, txn in trees.source().txns(offer.zxid, last_zxid, containing=deploys.RECORD_PATH_PART):
+        for part in parts_of(txn):
+            if isinstance(part, CreateTxn) and parent_of(part.path) == parent_of(offer.path):
+                with suppress(ValueError):
+                    if deploys.is_record_path(part.path) and overlap(Record.decode(part.data).path, top.decode()):
+                        return True
+    return False
 
 
 class OfferSearch:
@@ -238,4 +255,5 @@ def _stopped_push(trees: TreeHistory, offer: Offer, events: _Events, end: Txn) -
     own = sources[offer.path]
     is_aborted = own is not None and stat_of(own).ephemeral_owner != end.session_id
     later_acls = [acl for path, acl in events.acls if path in sources]
-    return StoppedPush(offer, end.time_ms, list(dict.fromkeys(objections.values())), is_aborted, sources, later_acls)
+    distinct = list(dict.fromkeys(objections.values()))
+    return StoppedPush(offer, end.time_ms, distinct, bool(failed), is_aborted, sources, later_acls)

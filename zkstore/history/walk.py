@@ -19,7 +19,7 @@ from zkstore.history.trees import TreeHistory
 from zkstore.model import txns
 from zkstore.model import zxid as zxids
 from zkstore.model.acl import OPEN_ACL, Acl
-from zkstore.model.paths import CONFIG, ROOT, is_at_or_below
+from zkstore.model.paths import CONFIG, is_at_or_below
 from zkstore.model.record import acl_of
 from zkstore.model.watches import EventType
 from zkstore.offline.inspection.origins import OriginNotes
@@ -198,10 +198,11 @@ class BackwardScan:
 
 
 class BackwardEventFilter:
-    """Decides which events a caller may see anywhere in the tree, in a backward scan that starts at `end_zxid`."""
+    """Decides which events at and below `top` a caller may see, in a backward scan that starts at `end_zxid`."""
 
-    def __init__(self, access: HistoryAccess, trees: TreeHistory, end_zxid: int) -> None:
+    def __init__(self, access: HistoryAccess, top: bytes, trees: TreeHistory, end_zxid: int) -> None:
         self._access = access
+        self._top = top
         self._trees = trees
         self._end_zxid = end_zxid
         self._passed_paths: set[bytes] = set()  # the paths of the setACLs that the scan has stepped back over
@@ -216,7 +217,8 @@ class BackwardEventFilter:
 
     def is_visible(self, zxid: int, path: bytes) -> bool:
         """Return whether the caller may learn that the current txn changed a znode."""
-        return self._access.may_see_event(zxid, path, ROOT, self._trees.current_record, partial(self._past_acl, zxid))
+        past_acl = partial(self._past_acl, zxid)
+        return self._access.may_see_event(zxid, path, self._top, self._trees.current_record, past_acl)
 
     def _past_acl(self, zxid: int, path: bytes) -> tuple[Acl, ...] | None:
         """Return a znode's ACL at `zxid`, or None if no later txn has set it."""

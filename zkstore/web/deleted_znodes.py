@@ -28,6 +28,7 @@ def gone(reader: UserView, below: bytes, before: str, *, folds: bool) -> dict[st
     if not reader.access.is_super:
         raise NoAuthError(below)
 
+    source = reader.trees.source()
     walk = BackwardScan(reader.trees, before, _SCANNED_MAX)
     until_zxid = walk.last - 1
     walk.skip()  # This moves `walk.last` back to the oldest txn of the batch.
@@ -62,6 +63,7 @@ def gone(reader: UserView, below: bytes, before: str, *, folds: bool) -> dict[st
         "before": zxids.text(oldest_zxid),
         "until": zxids.text(until_zxid),
         "is_all": walk.is_exhausted and not is_cut,
+        "is_damaged": bool(source.damage),
     }
 
 

@@ -22,6 +22,8 @@ def of_folder(reader: UserView, path: bytes, state: HostsState | None) -> dict[s
         return {"stopped": None, "left": [], "left_count": 0}
     # An offer rewrites the listings of the folders that it changes, so their Stats lead to it without a scan.
     offer = stopped_pushes.offer_at(reader.trees, state.listed_zxid)
+    if offer and stopped_pushes.has_later_push(reader.trees, offer, path):
+        offer = None
     left = list(_missing(reader, path.decode(), state))
     return {
         "stopped": stopped_push(reader, path, offer),
@@ -46,6 +48,7 @@ def stopped_push(reader: UserView, below: bytes, offer: Offer | None) -> dict[st
         "time_ms": found.time_ms,
         "hosts": [{"host": _short(host), "reason": _short(reason)} for host, reason in found.objections[:_HOSTS_MAX]],
         "host_count": len(found.objections),
+        "has_failed": found.has_failed,
         "is_aborted": found.is_aborted,
     }
 
@@ -61,7 +64,7 @@ def _missing(reader: UserView, top: str, state: HostsState) -> Iterator[Departur
     if record is None or table.unreadable_count:  # A host may be back with a report that this user cannot read.
         return
     reader.access.check_readable(group, record)
-    after_zxid = state.pushed_zxid if table.head_count >= table.expected_count else 0
+    after_zxid = 0 if state.fleet.is_short else state.pushed_zxid
     seen = {(row.report.name, row.report.path) for row in table.rows if row.report}
     for each in trees.departures.find(
         trees.source(), lambda zxid: trees.partial_at(zxids.text(zxid)), trees.first_zxid, group, stat_of(record)

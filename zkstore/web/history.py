@@ -13,7 +13,6 @@ from zkstore.history.past import in_both
 from zkstore.history.tree_at import TreeAt
 from zkstore.history.trees import CachedHistory
 from zkstore.model import acl as acls
-from zkstore.model import quota_paths
 from zkstore.model import record as records_
 from zkstore.model import zxid as zxids
 from zkstore.model.acl import Acl
@@ -37,6 +36,7 @@ _CHANGES_LISTED_MAX: Final = 5_000
 _CHANGES_MAX: Final = 1000
 _PATHS_PER_TXN_MAX: Final = 20
 _UNDOS_SOUGHT_MAX: Final = 50  # Among a znode's versions, only so many of the newest txns are examined.
+_RIGHTS_TO_UNDO: Final = {"data": acls.WRITE, "acl": acls.ADMIN}
 
 
 def reach(reader: UserView) -> dict[str, Any]:
@@ -141,11 +141,11 @@ def versions(reader: UserView, path: bytes) -> dict[str, Any]:
         if may_see(version.czxid, current, *acls_then):
             # Most versions are dropped again, so only those are formatted now whose values are too long to keep.
             is_long = len(version.data or b"") + len(version.was or b"") > 2 * _VERSION_BYTES_MAX
-            newest.appendleft(_version_value(reader, version, origins) if is_long else version)
+            newest.appendleft(_version_value(reader, path, version, origins) if is_long else version)
             if version.parts:
                 multi_zxids.append(version.zxid)
                 has_held_listing |= listing.is_listing(version.data)
-    found = [each if isinstance(each, dict) else _version_value(reader, each, origins) for each in newest]
+    found = [each if isinstance(each, dict) else _version_value(reader, path, each, origins) for each in newest]
     if not found and current is None:
         raise NoNodeError(path)
     if found and found[-1]["what"] == ChangeKind.FOUND.value:  # The tree of its own txn is gone.
@@ -157,7 +157,7 @@ def versions(reader: UserView, path: bytes) -> dict[str, Any]:
         "path": values.text(path),
         "versions": [each | notes.get(each["zxid"], {}) for each in found],
         "is_cut": len(found) == _VERSIONS_MAX,
-        "is_undoable": not quota_paths.is_exempt_from_undo(path, is_there_still=False),
+        "is_damaged": bool(source.damage),
     }
 
 
@@ -192,7 +192,7 @@ def _may_see_version(reader: UserView, zxid: int, path: bytes) -> bool:
         return False
 
 
-def _version_value(reader: UserView, version: ZnodeVersion, origins: OriginNotes) -> dict[str, Any]:
+def _version_value(reader: UserView, path: bytes, version: ZnodeVersion, origins: OriginNotes) -> dict[str, Any]:
     value = {
         "zxid": zxids.text(version.zxid),
         "time_ms": version.time_ms,
@@ -201,8 +201,8 @@ def _version_value(reader: UserView, version: ZnodeVersion, origins: OriginNotes
         "version": version.version,
         "acl": values.acl_value(acls.redact(version.acl)),
         "ends_session": version.ends_session,
-        "is_ephemeral": bool(version.owner),
         "is_trial": version.is_trials_rewrite,
+        "is_undoable": txn_notes.is_version_undoable(reader, path, version),
         **values.data_value(version.data, _VERSION_BYTES_MAX),
     }
     if version.what is ChangeKind.ACL:
@@ -243,11 +243,12 @@ def txns(
     With `has_stopped_pushes`, the txn that ends a stopped push has `stopped`, and is listed even without changes.
     A txn whose changes are cut short has `more`, the query with which `changes_of_txn` goes on.
     """
+    source = reader.trees.source()
     back = walk.BackwardScan(reader.trees, before, _TXNS_SCANNED_MAX)
     until = back.last - 1
     after_zxid = reader.trees.resolve(after) if after else 0
     # The filter decides which changes the reader may see. It must step back over every txn, even a hidden one.
-    event_filter = None if reader.access.is_super else walk.BackwardEventFilter(reader.access, reader.trees, until)
+    event_filter = _event_filter(reader, below, until)
 
     found: list[dict[str, Any]] = []
     wanted: list[tuple[int, Txn, list[deploys.Write], dict[str, Any]]] = []
@@ -281,7 +282,7 @@ def txns(
                 "time_ms": txn.time_ms,
                 **_page_of(changes, below, zxid, range(_PATHS_PER_TXN_MAX), has_trials=has_trials),
                 "count": len(changes),
-                "is_undoable": txn_notes.is_undoable(changes),
+                "is_undoable": txn_notes.is_undoable(reader, changes),
                 **notes,
                 **who(reader, zxid, txn.session_id, origins),
             }
@@ -292,6 +293,7 @@ def txns(
         "until": zxids.text(until),
         "is_all": is_all or back.is_exhausted,
         "has_hidden": has_hidden,
+        "is_damaged": bool(source.damage),
     }
 
 
@@ -302,11 +304,14 @@ def changes_of_txn(reader: UserView, below: bytes, at: str, first: int, *, has_t
     txn = next((txn for _, txn in trees.source().txns(zxid - 1, zxid)), None)
     if txn is None:
         raise StorageError(f"the log does not have the txn {zxids.text(zxid)}")
-    event_filter = None if reader.access.is_super else walk.BackwardEventFilter(reader.access, trees, zxid)
-    shown = _visible_changes(zxid, txn, below, event_filter)
+    shown = _visible_changes(zxid, txn, below, _event_filter(reader, below, zxid))
     if not has_trials:
         shown = _without_trials(reader, deploys.RoutineReports(CachedHistory(trees)), zxid, txn, shown)
     return _page_of(shown, below, zxid, range(first, first + _CHANGES_MAX), has_trials=has_trials)
+
+
+def _event_filter(reader: UserView, below: bytes, end_zxid: int) -> walk.BackwardEventFilter | None:
+    return None if reader.access.is_super else walk.BackwardEventFilter(reader.access, below, reader.trees, end_zxid)
 
 
 def _page_of(writes: list[deploys.Write], below: bytes, zxid: int, page: range, *, has_trials: bool) -> dict[str, Any]:
@@ -367,19 +372,20 @@ def changes(reader: UserView, below: bytes, since: str, until: str, *, has_trial
     before, after = trees.at(since), trees.at(until)
     if before.zxid > after.zxid:
         before, after = after, before
-    if before.zxid < trees.source().info.start.zxid:
+    source = trees.source()
+    if before.zxid < source.info.start.zxid:
         raise StorageError("the log does not reach back that far; choose a later moment")
 
     found: list[dict[str, Any]] = []
     parents: dict[bytes, bool] = {}  # the cache of `may_discover`, which tests whether listing would reveal a path
-    has_hidden = False
+    has_hidden, is_undoable = False, True
     is_cut = False  # whether a limit has cut the list of changes short
-    paths = sorted_in_steps(walk.touched_paths(trees.source(), below, before.zxid, after.zxid))
+    paths = sorted_in_steps(walk.touched_paths(source, below, before.zxid, after.zxid))
     for path, old, new in in_both(before, after, paths):
         what = _difference(old, new)
         if what is None or not access.may_see_change(old, new, trees.current_record(path)):
             continue
-        if not access.is_super and not access.may_discover(after, path, trees.current_record, parents):
+        if not access.is_super and not access.may_discover(after, path, trees.current_record, parents, below):
             continue
         if not has_trials and _is_by_deploys(path, old, new):
             has_hidden = True
@@ -387,11 +393,13 @@ def changes(reader: UserView, below: bytes, since: str, until: str, *, has_trial
         if len(found) == _CHANGES_MAX:
             is_cut = True
             break
+        is_undoable &= txn_notes.may_undo(reader, path, _RIGHTS_TO_UNDO.get(what, acls.DELETE))
         zxid = None if new is None else zxids.text(records_.stat_of(new).mzxid)
         found.append({"path": values.text(path), "what": what, "was": _size(old), "size": _size(new), "zxid": zxid})
     ends = {"since": zxids.text(before.zxid), "until": zxids.text(after.zxid)}
     own = _own_change(reader, below, before, after) if paths[:1] == [below] else None
-    return {**ends, "changes": found, "own": own, "is_cut": is_cut, "has_hidden": has_hidden}
+    gaps = {"is_cut": is_cut, "has_hidden": has_hidden, "is_damaged": bool(source.damage)}
+    return {**ends, "changes": found, "own": own, "is_undoable": is_undoable and bool(found), **gaps}
 
 
 def _own_change(reader: UserView, path: bytes, before: TreeAt, after: TreeAt) -> dict[str, Any] | None:

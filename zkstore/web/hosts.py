@@ -9,11 +9,13 @@ from zkstore.deploy.formats import fleets, listing, trials
 from zkstore.deploy.formats.fleets import Fleet, Fleets
 from zkstore.deploy.formats.pushed_versions import Listings
 from zkstore.deploy.formats.report_table import Group, Patience, Subtree, Table
+from zkstore.deploy.formats.reports import Report, head_count
 from zkstore.errors import NoAuthError, NoNodeError, StorageError
 from zkstore.model import escaping, offer_names
 from zkstore.model.paths import ancestors, join, parent_of
 from zkstore.model.record import data_of, stat_of
 from zkstore.model.stat import Stat
+from zkstore.model.text_paths import overlap
 from zkstore.web.reading import UserView
 
 _ZNODES_MAX: Final = 50_000
@@ -22,6 +24,18 @@ _WATCHERS_MAX: Final = 100
 _WATCHER_IDLE_S: Final = 60.0
 
 type _Znodes = dict[str, tuple[bytes | None, Stat]]
+
+
+class HeadCount(NamedTuple):
+    """How many hosts report, and how many should. `path` is the fleet's, if they include hosts of its other parts."""
+
+    head_count: int
+    expected_count: int
+    path: str | None = None
+
+    @property
+    def is_short(self) -> bool:
+        return self.head_count < self.expected_count
 
 
 class HostsState(NamedTuple):
@@ -33,6 +47,7 @@ class HostsState(NamedTuple):
     """
 
     table: Table
+    fleet: HeadCount
     listed_zxid: int
     pushed_zxid: int
     joined_zxid: int
@@ -88,7 +103,12 @@ def state(reader: UserView, path: bytes) -> HostsState | None:
     table = Subtree(path.decode(), znodes, skipped).judge(targets)
     table = table._replace(expected_count=fleets.expected_count(fleet, path.decode(), fleet.group))
     joined_zxid = max((stat.pzxid for _, stat in targets.znodes.values()), default=0)
-    return HostsState(table, *Listings(znodes).last_zxids(path.decode()), joined_zxid)
+    # Only the whole fleet has a number, so a file's page misses a host whenever its folder's does.
+    reports = targets.reports().values()
+    present = head_count(each for each in reports if isinstance(each, Report) and overlap(each.path, fleet.path))
+    whole = HeadCount(present, fleet.host_count, None if present == table.head_count else fleet.path)
+    count = whole if whole.is_short else HeadCount(table.head_count, table.expected_count)
+    return HostsState(table, count, *Listings(znodes).last_zxids(path.decode()), joined_zxid)
 
 
 def _subtree(reader: UserView, top: bytes, followed: set[str]) -> tuple[_Znodes, list[str]]:
@@ -190,7 +210,6 @@ class Watchers:
             ],
             "line_count": len(lines),
             "head_count": found.head_count,
-            "expected_count": found.expected_count,
             "unreadable_count": found.unreadable_count,
             "changes_soon": patience.next_due_s is not None,
         }

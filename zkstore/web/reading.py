@@ -50,6 +50,7 @@ def znode(reader: UserView, path: bytes, moment: str) -> dict[str, Any]:
     """Return a znode's data, kind, Stat and ACL, and the reader's permissions on it."""
     tree = reader.trees.partial_at(moment)
     record = reader.record(tree, path)
+    current = reader.trees.current_record(path)
     return {
         "path": values.text(path),
         "zxid": zxids.text(tree.zxid),
@@ -58,6 +59,7 @@ def znode(reader: UserView, path: bytes, moment: str) -> dict[str, Any]:
         "stat": values.stat_value(records_.stat_of(record)),
         "acl": values.acl_value(reader.acl(tree, path, record)),
         "may": _rights(reader, tree, path, records_.acl_of(record)),
+        "may_restore": not current or reader.access.has_permission(acls.ALL & ~acls.READ, records_.acl_of(current)),
     }
 
 
@@ -158,7 +160,7 @@ def subtree(reader: UserView, path: bytes, moment: str, count_max: int) -> Subtr
             except NoAuthError:
                 is_hidden = True
             else:
-                is_hidden = not reader.access.may_discover(tree, each, reader.trees.current_record, parents)
+                is_hidden = not reader.access.may_discover(tree, each, reader.trees.current_record, parents, path)
                 if not is_hidden:
                     found.append((each, _redacted(reader, tree, each, record)))
             # The servers close some of their own znodes, as after a `forget`. Nobody misses those in an export of /.

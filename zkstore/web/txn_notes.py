@@ -1,16 +1,23 @@
 """What the web UI says of a txn besides its changes: whether it is a deploy or an undo, and can be undone."""
 
-from typing import Any
+from typing import Any, Final
 
+from zkstore.deploy.formats import listing
 from zkstore.deploy.formats.json_values import encodable
 from zkstore.history import deploys, reverts
 from zkstore.history.reverts import IsVisible
 from zkstore.history.trees import TreeHistory
 from zkstore.model import quota_paths
 from zkstore.model import zxid as zxids
+from zkstore.model.acl import ADMIN, DELETE, OPEN_ACL, WRITE, Acl
 from zkstore.model.escaping import MESSAGE_CHARACTERS_MAX, shorten
-from zkstore.model.record import is_stored_only
-from zkstore.model.txns import CloseSessionTxn, CreateTxn, SetDataTxn, Txn, parts_of
+from zkstore.model.paths import parent_of
+from zkstore.model.record import acl_of, data_of, is_stored_only
+from zkstore.model.txns import CloseSessionTxn, CreateTxn, DeleteTxn, SetAclTxn, SetDataTxn, Txn, parts_of
+from zkstore.offline.inspection.znode_versions import ChangeKind, ZnodeVersion
+from zkstore.web.reading import UserView
+
+_RIGHTS_TO_UNDO: Final[dict[type[Txn], int]] = {SetDataTxn: WRITE, SetAclTxn: ADMIN}
 
 
 def of(trees: TreeHistory, zxid: int, txn: Txn, is_visible: IsVisible) -> dict[str, Any]:
@@ -34,11 +41,51 @@ def of_deploy(zxid: int, txn: Txn, is_visible: IsVisible) -> dict[str, str]:
     return {}
 
 
-def is_undoable(writes: list[deploys.Write]) -> bool:
-    """Return False if these writes show that an undo leaves their znodes alone: ephemerals, and the servers' own."""
-    return not all(
-        _writes_ephemeral(part) or quota_paths.is_exempt_from_undo(path, is_there_still=False) for part, path in writes
+def is_undoable(reader: UserView, writes: list[deploys.Write]) -> bool:
+    """Return False if these writes show that the reader's undo would be refused, or would have nothing to do.
+
+    An undo leaves ephemerals and the servers' own znodes alone.
+    """
+    undone = [(part, path) for part, path in writes if not (_writes_ephemeral(part) or _is_exempt(path))]
+    return any(_is_in_effect(part, reader.trees.current_record(path)) for part, path in undone) and all(
+        may_undo(reader, path, _RIGHTS_TO_UNDO.get(type(part), DELETE)) for part, path in undone
     )
+
+
+def is_version_undoable(reader: UserView, path: bytes, version: ZnodeVersion) -> bool:
+    """Like `is_undoable`, for the txn that has made one version of a znode."""
+    if version.is_trials_rewrite or version.owner or _is_exempt(path):
+        return False
+    current = reader.trees.current_record(path)
+    match version.what:
+        case ChangeKind.DATA:
+            return _has_data(current, version.data) and may_undo(reader, path, WRITE)
+        case ChangeKind.ACL:
+            return current is not None and acl_of(current) == version.acl and may_undo(reader, path, ADMIN)
+    return (current is None) == (version.what is ChangeKind.DELETED) and may_undo(reader, path, DELETE)
+
+
+def may_undo(reader: UserView, path: bytes, right: int) -> bool:
+    """Return whether the reader has a right on a znode, or may grant it to itself, as an undo does for a moment."""
+    record = reader.trees.current_record(parent_of(path) if right == DELETE else path)
+    return record is None or reader.access.has_permission(right | ADMIN, acl_of(record))
+
+
+def _is_exempt(path: bytes) -> bool:
+    return quota_paths.is_exempt_from_undo(path, is_there_still=False)
+
+
+def _is_in_effect(part: Txn, current: bytes | None) -> bool:
+    if isinstance(part, SetDataTxn):
+        return _has_data(current, part.data)
+    if isinstance(part, SetAclTxn):
+        return current is not None and acl_of(current) == tuple(Acl(*entry) for entry in part.acl or OPEN_ACL)
+    return (current is None) == isinstance(part, DeleteTxn)
+
+
+def _has_data(record: bytes | None, data: bytes | None) -> bool:
+    """Any listing counts, because an undo looks through the rewrites of trials."""
+    return record is not None and (data_of(record) == data or listing.is_listing(data_of(record)))
 
 
 def _writes_ephemeral(part: Txn) -> bool:

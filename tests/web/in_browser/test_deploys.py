@@ -1,6 +1,7 @@
 """Deploys in the web UI: the table of hosts, and their entries in Changes."""
 
 import re
+import signal
 import subprocess
 import sys
 from contextlib import ExitStack
@@ -210,8 +211,40 @@ def test_a_real_fleet_shows_its_stopped_push_and_its_missing_hosts(
         followers[1].terminate()
         expect(page.locator(".hosts h2 .warned")).to_have_text("1 of 2 hosts")
         expect(page.locator(".hosts tbody tr").first).to_have_text(re.compile(r"/two.*missing since \d"))
+        of_file = open_page(browser, f"{server.address}#/tree/site/site")
+        expect(of_file.locator(".hosts h2 .warned")).to_have_text("1 of 2 hosts")
+        expect(of_file.locator(".hosts .tag")).to_have_text(["missing", "current"])
+
+        assert push("good again", "v3", "--timeout", "1s") == 1  # It stops for the missing host, before its trial.
+        expect(page.locator(".stopped")).to_have_count(0)
     expect(page.locator(".hosts h2 .warned")).to_have_text("0 of 2 hosts")
     expect(page.locator(".hosts .tag")).to_have_text(["missing", "missing"])
 
     page.goto(f"{server.address}#/changes/site")
     expect(page.locator(".event")).to_have_text([entry, re.compile("Deploy v2"), re.compile("Deploy v1")])
+
+
+def test_an_interrupted_push_blames_no_host_and_is_outdated_by_the_next(
+    browser: Browser, server: WebUiServer, tmp_path: Path
+) -> None:
+    options = ["--server", server.hosts, "--report", "/fleet"]
+    file, trying = tmp_path / "config/site", tmp_path / "trying"
+    file.parent.mkdir()
+    file.write_text("quick")
+    push = [sys.executable, "-m", "zkstore", "push", file.parent, "/site", "--apply", *options]
+    subprocess.run([*push, "--wait", "0"], check=True)
+    health = f"while grep -q slow {tmp_path}/one/site; do touch {trying}; sleep 0.1; done"
+    follow = [sys.executable, "-m", "zkstore", "follow", "/site", tmp_path / "one", "--pause", "0", "--health", health]
+    with ExitStack() as stack:
+        stack.callback(stack.enter_context(subprocess.Popen([*follow, *options])).terminate)
+        page = open_page(browser, f"{server.address}#/tree/site")
+        expect(page.locator(".hosts .tag")).to_have_text("current")
+        file.write_text("slow")
+        with subprocess.Popen([*push, "--label", "v2", "--wait", "1"]) as pusher:
+            wait_until(trying.exists)
+            pusher.send_signal(signal.SIGTERM)
+        expect(page.locator(".stopped")).to_contain_text("No host has reported a failure. The push was interrupted")
+        expect(page.locator(".stopped")).not_to_contain_text("not answered")
+        file.write_text("quick")
+        subprocess.run(push, check=True)  # It has nothing to write.
+        expect(page.locator(".stopped")).to_have_count(0)

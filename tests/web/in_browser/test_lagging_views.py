@@ -130,6 +130,22 @@ def test_a_new_holder_needs_no_search_and_a_search_that_lags_says_so(
     expect(note).to_be_hidden()
 
 
+def test_a_lock_that_was_free_during_a_search_is_still_watched(
+    browser: Browser, server: WebUiServer, client: KazooClient
+) -> None:
+    holder = contend(client, "/lock", "first")
+    page = open_page(browser, f"{server.address}#/changes")
+    searches = report_searches_as_costly(page)
+    visit(page, "recipes")
+    expect_holder(page, "first")
+    client.delete(holder)
+    page.get_by_role("button", name="Search now").click()
+    expect(page.get_by_text("may be missing")).to_be_hidden()
+    contend(client, "/lock", "second")
+    expect_holder(page, "second")
+    assert len(searches) == 2
+
+
 @pytest.mark.parametrize("status", [403, 405])
 def test_locks_stay_current_behind_a_proxy_that_allows_only_get(
     browser: Browser, server: WebUiServer, client: KazooClient, status: int

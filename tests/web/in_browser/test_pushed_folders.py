@@ -170,7 +170,7 @@ def test_nothing_is_offered_for_undo_if_nothing_differs(
 
 def test_each_host_that_has_stopped_a_push_can_be_listed(browser: Browser, server: WebUiServer, top: str) -> None:
     hosts = [{"host": f"web{number}", "reason": "it failed"} for number in range(30)]
-    stopped = {"path": top, "label": "v3", "time_ms": 1, "hosts": hosts, "host_count": 30, "is_aborted": False}
+    stopped = {"path": top, "label": "v3", "time_ms": 1, "hosts": hosts, "host_count": 30, "has_failed": True}
     page = open_page(browser, f"{server.address}#/tree")
     page.route("**/api/deploys?*", lambda route: route.fulfill(json={"stopped": stopped, "left": [], "left_count": 0}))
     page.goto(f"{server.address}#/tree{top}")

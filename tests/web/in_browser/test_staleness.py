@@ -5,13 +5,13 @@ import signal
 import socket
 import subprocess
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
 from kazoo.client import KazooClient
-from playwright.sync_api import Browser, Page, expect
+from playwright.sync_api import Browser, Page, Route, expect
 
 from tests.access.proxies import PROXIES, nginx_with, running
 from tests.authority import Authority
@@ -169,6 +169,41 @@ def test_a_change_of_the_leader_raises_no_alarm(browser: Browser, tmp_path: Path
         expect(page.locator(".state")).to_have_text("leader")
         expect_current(page, f"leader: {here.server_id}")
         assert {each["text"] for each in states()} <= {"follower", "election", "updating", "leader"}
+        for server in (*ensemble.followers(), here, *ensemble.followers()):
+            ensemble.lead(server)
+        phone = beside(page, "servers")
+        phone.set_viewport_size({"width": 375, "height": 667})
+        expect(phone.get_by_role("cell", name="leader", exact=True)).to_be_in_viewport()
+        assert page.request.get(page.url.partition("#")[0] + "api/overview").json()["health"]["notes"] == []
+
+
+def test_a_warning_about_the_ensemble_is_counted_in_its_verdict(browser: Browser, server: WebUiServer) -> None:
+    def add_note(route: Route) -> None:
+        overview = route.fetch().json()
+        overview["health"]["notes"] = ["server 1 has lost its leader 4 times in 10 minutes"]
+        route.fulfill(json=overview)
+
+    page = open_page(browser, server.address)
+    expect_current(page, "Serving")
+    page.route("**/api/overview*", add_note)
+    expect(page.locator(".warnings")).to_contain_text("4 times")
+    expect(page.locator(".tile strong").first).to_have_text("1 warning")
+    page.unroute_all(behavior="wait")
+
+
+def test_a_server_whose_peers_are_frozen_speaks_of_no_election(browser: Browser, processes: ProcessEnsemble) -> None:
+    here, *others = (processes.servers[each] for each in (*processes.followers(), processes.leader()))
+    page = open_page(browser, link_of(here.data_dir))
+    expect_current(page, "Serving")
+    states = record(page, ".state span:last-child")
+    with ExitStack() as stack:
+        for server in others:
+            server.send(signal.SIGSTOP)
+            stack.callback(server.send, signal.SIGCONT)
+        wait_until(lambda: page.request.get(page.url.partition("#")[0] + "api/server").json()["mode"] == "not serving")
+        count = len(states())
+        wait_until(lambda: len(states()) > count + 1)
+        assert {each["text"] for each in states()} <= {"follower", "no quorum"}
 
 
 def test_a_proxy_that_buffers_the_stream_delays_changes_and_raises_no_alarm(

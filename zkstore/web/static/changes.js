@@ -4,7 +4,7 @@ import { serverNow } from "./clock.js";
 import { rowsShown } from "./diff.js";
 import { counted, exactTime, number, passed, size, time, zxidBefore } from "./display.js";
 import { button, escaped, fill, h } from "./dom.js";
-import { fillOrExplain } from "./fallbacks.js";
+import { damageNotice, fillOrExplain, thatYouMaySee } from "./fallbacks.js";
 import { go, link } from "./router.js";
 import { stopShown } from "./stopped_push.js";
 import { undo } from "./subtrees.js";
@@ -23,6 +23,8 @@ const NAMES = /** @type {Record<string, string>} */ ({
   reconfig: "changed the members",
 });
 const WHAT = /** @type {Record<string, string>} */ ({ created: "new", deleted: "deleted", data: "data", acl: "ACL", "made anew": "recreated" });
+
+const UNSEEN = "Only a super user sees deleted znodes. Znodes that you may not read are left out too, with all below them. For a subtree of yours below such a znode, type its path into the filter, and press Enter.";
 
 /** How many of a txn's changes are listed before the rest are collapsed. */
 const SHOWN = 5;
@@ -71,9 +73,10 @@ export class ChangesView {
     this.noMatch.hidden = !events().length || events().some((row) => !row.hidden);
   }
 
-  /** Show the link to the writes of trials once there are any. @param {{has_hidden: boolean}} found */
-  offerTrials(found) {
+  /** Show the link to the writes of trials once there are any, and the button once the user may undo something. @param {any} found */
+  offerActions(found) {
     if (found.has_hidden) this.trials.hidden = false;
+    if (this.undoAll && (found.txns ?? [found]).some((/** @type {any} */ each) => each.is_undoable)) this.undoAll.hidden = false;
   }
 
   /** Prepend the new txns to the list. @param {{zxid?: string}} facts */
@@ -81,9 +84,9 @@ export class ChangesView {
     return this.news.hear(facts, async (found, { list, path, isPinned }) => {
       if (isPinned && (found.txns.length || !found.is_all)) return this.news.outdate();
       if (!found.is_all) return this.txns(list, path, ""); // too many for one response
-      this.offerTrials(found);
-      if (found.txns.length) list.querySelector(":scope > p")?.remove();
-      list.prepend(...found.txns.map(txnShown));
+      this.offerActions(found);
+      if (found.txns.length) list.querySelector(":scope > p.quiet")?.remove();
+      list.prepend(...found.txns.map((/** @type {any} */ txn) => txnShown(txn, path)));
       markUndone([...list.children]);
       this.sift();
     });
@@ -96,11 +99,13 @@ export class ChangesView {
     const all = (this.news.all = place.tab === "all");
     this.trials = h("a", { href: link({ tab: all ? "" : "all" }), hidden: !all }, `${all ? "Hide" : "Show"} trials and reports`);
     this.undoAll = this.undoHour(place);
+    if (this.undoAll) this.undoAll.hidden = Boolean(place.at) || !about.is_super;
     const list = h("div", { class: "feed" }, h("p", { class: "quiet" }, "Reading the history …"));
     fill(
       this.element,
       crumbs(place.path),
       h("div", { class: "title" }, h("h1", {}, place.at ? "What changed since then" : "Changes"), this.undoAll, this.trials, this.filter),
+      about.sees_past && !about.is_super && h("p", { class: "quiet" }, UNSEEN),
       this.noMatch,
       list,
     );
@@ -119,13 +124,13 @@ export class ChangesView {
   /** @param {HTMLElement} list @param {string} path @param {string} before */
   async txns(list, path, before) {
     const found = await apiGet("txns", { path, before, all: String(this.news.all), stopped: "true" });
-    this.offerTrials(found);
+    this.offerActions(found);
     list.querySelectorAll(before ? ":scope > .further, :scope > p" : ":scope > *").forEach((each) => each.remove());
-    list.append(...found.txns.map(txnShown));
+    list.append(...found.txns.map((/** @type {any} */ txn) => txnShown(txn, path)), damageNotice(found) || "");
     markUndone([...list.children]);
     this.sift();
     if (!before && list.isConnected) this.news.known = { list, path, zxid: found.until };
-    if (!list.childElementCount && found.is_all) list.append(h("p", { class: "quiet box" }, "The history has no changes here that you may see."));
+    if (!list.childElementCount && found.is_all) list.append(h("p", { class: "quiet box" }, noChanges(found)));
     if (!found.is_all) list.append(button({ text: "Show older changes", kind: "further", onclick: doing(() => this.txns(list, path, found.before)) }));
   }
 
@@ -133,11 +138,12 @@ export class ChangesView {
   async between(list, place) {
     const found = await apiGet("changes", { path: place.path, since: place.at, all: String(this.news.all) });
     if (list.isConnected) this.news.known = { list, path: place.path, zxid: found.until, isPinned: true };
-    this.offerTrials(found);
-    if (list.isConnected && !found.changes.length) this.undoAll?.remove();
+    if (list.isConnected) this.offerActions(found);
+    const differ = `${counted(found.changes.length, "znode")}${thatYouMaySee()} ${found.changes.length === 1 ? "differs" : "differ"}`;
     fill(
       list,
-      h("p", { class: "quiet" }, `${found.is_cut ? "More than " : ""}${counted(found.changes.length, "znode differs", "znodes differ")} from ${found.since} to ${found.until}`),
+      damageNotice(found),
+      (found.changes.length > 0 || !found.is_damaged) && h("p", { class: "quiet" }, `${found.is_cut ? "More than " : ""}${differ} from ${found.since} to ${found.until}${apartFromTrials(found)}`),
       found.is_cut && h("p", { class: "quiet" }, "To see the others, type a subtree's path into the filter, and press Enter."),
       found.own?.difference.length > 0 && found.changes[0]?.path === place.path && [h("h2", {}, place.path), rowsShown(found.own.difference)],
       found.changes.map((/** @type {any} */ change) =>
@@ -152,6 +158,11 @@ export class ChangesView {
     );
   }
 }
+
+const apartFromTrials = (/** @type {any} */ found) => (found.has_hidden ? ", apart from trials and reports" : "");
+
+/** Say exactly what an empty list of txns proves. @param {any} found */
+export const noChanges = (found) => `${found.is_all ? "The history has" : "The newest txns have"} no changes${thatYouMaySee()} ${about.is_super ? "here" : "from here"}${apartFromTrials(found)}.`;
 
 /** @param {[string, string]} change @param {string} zxid */
 function changeShown([what, path], zxid) {
@@ -184,11 +195,11 @@ function furtherChanges(txn) {
   return { element: txn.count > SHOWN && h("details", { ontoggle: complete }, summary, shown(txn.changes.slice(SHOWN)), end), complete };
 }
 
-/** @param {any} txn */
-function txnShown(txn) {
+/** @param {any} txn @param {string} path the top of the list, from which the server checks the user's rights */
+function txnShown(txn, path) {
   const name = nameOfTxn(txn);
   const further = furtherChanges(txn);
-  const undoes = doing(() => undo(undoTitle(txn), { what: "txn", at: txn.zxid }));
+  const undoes = doing(() => undo(undoTitle(txn), { what: "txn", path, at: txn.zxid }));
   const row = h(
     "article",
     { class: "event txn" },
@@ -210,7 +221,7 @@ function txnShown(txn) {
 }
 
 /** Return the rows of a whole list. @param {any[]} txns newest first */
-export const txnsShown = (txns) => markUndone(txns.map(txnShown));
+export const txnsShown = (txns) => markUndone(txns.map((txn) => txnShown(txn, "/")));
 
 /** Mark the txns that a newer row undoes. They cannot be undone again. @param {Element[]} elements newest first */
 function markUndone(elements) {

@@ -2,7 +2,7 @@ import { about } from "./about.js";
 import { apiGet } from "./api.js";
 import { counted, exactTime, number, passed } from "./display.js";
 import { button, fill, h } from "./dom.js";
-import { closed, fillOrExplain } from "./fallbacks.js";
+import { closed, damageNotice, fillOrExplain } from "./fallbacks.js";
 import { go, link } from "./router.js";
 import { undo } from "./subtrees.js";
 import { TxnFeed } from "./txn_feed.js";
@@ -86,7 +86,7 @@ export class DeletedView {
     const tab = unfoldedTab(before); // The links in an older batch must lead to the same batch.
     check(found.gone);
     list.append(...found.gone.map((/** @type {any} */ each) => shown(each, tab)));
-    list.append(...found.folded.map((/** @type {any} */ each) => folded(each, tab)));
+    list.append(...found.folded.map((/** @type {any} */ each) => folded(each, tab)), damageNotice(found) || "");
     const left = found.folded_count - found.folded.length;
     if (left) list.append(h("a", { href: link({ tab }) }, `and ${counted(left, "more folded row")}`));
     if (!list.childElementCount && found.is_all) list.append(h("p", { class: "quiet box" }, "The history has no deleted znodes here."));

@@ -16,13 +16,21 @@ export async function fillOrExplain(element, what, act) {
   }
 }
 
+/** Only a super user is shown everything, so for others an empty list does not prove that there is nothing. */
+export const thatYouMaySee = () => (about.is_super ? "" : " that you may see");
+
+/** Warn that a list from the history may lack entries. @param {{is_damaged: boolean}} found */
+export const damageNotice = ({ is_damaged }) => is_damaged && h("p", { class: "alarm" }, "A part of the log is damaged, so this list may lack entries.");
+
 /** What ACLs close. All else is closed by the rule for history and sessions. */
 const ZNODES = ["this znode", "locks and services", "the largest znodes"];
+/** What is closed to a role's member too, although it may read the history. */
+const STATUS = ["the load", "the servers", "the sessions"];
 
 /** Say why a login does not help. @param {string} what */
 function noAccess(what) {
   const who = about.who.join(", ");
-  if (!about.sees_past && !ZNODES.includes(what)) return `This is only for the owner and for the logins that the ACL of / names. Your login as ${who} is not one of them.`;
+  if (about.sees_past ? STATUS.includes(what) : !ZNODES.includes(what)) return `This is only for the owner and for the logins that the ACL of / names. Your login as ${who} is not one of them.`;
   if (about.is_super || !who.startsWith("digest:")) return `You are logged in as ${who}, and that user has no access here.`;
   return `Either ${who} has no access here, or the password was mistyped: the method digest accepts any password.`;
 }

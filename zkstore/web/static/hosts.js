@@ -54,7 +54,7 @@ export class HostsPanel {
     const { path } = this;
     const { history_zxid, ...found } = await apiGet("hosts", { path }).catch((error) => {
       if (this.drawn && error.status !== 403) throw error;
-      return { error: error.message };
+      return { error: error.message, status: error.status };
     });
     return { ...found, past: found.group && about.sees_past ? this.pastAt(history_zxid) : {} };
   }
@@ -90,7 +90,7 @@ const when = (/** @type {number} */ ms) => h("time", { title: exactTime(ms) }, t
 const remark = (/** @type {string} */ text) => h("p", { class: "quiet" }, text);
 
 /** @param {any} found */
-function shown({ group, lines, line_count, head_count, unreadable_count, expected_count, past }) {
+function shown({ group, lines, line_count, head_count, unreadable_count, fleet, past }) {
   const to = (/** @type {string} */ path) => h("a", { href: link({ view: "tree", path }) }, path);
   const rows = lines.map((/** @type {any} */ each) => [
     [each.host, each.members > 1 && ` (${each.members} times)`],
@@ -99,8 +99,8 @@ function shown({ group, lines, line_count, head_count, unreadable_count, expecte
     each.version,
     each.problem,
   ]);
-  const isShort = head_count < expected_count && !unreadable_count;
-  const heads = isShort ? h("strong", { class: "warned" }, `${number(head_count)} of ${counted(expected_count, "host")}`) : number(head_count);
+  const isShort = fleet.head_count < fleet.expected_count && !unreadable_count;
+  const heads = isShort ? h("strong", { class: "warned" }, `${number(fleet.head_count)} of ${counted(fleet.expected_count, "host")}`, fleet.path && ` of ${fleet.path}`) : number(head_count);
   const missing = (past.left ?? []).map((/** @type {any} */ each) => [
     each.host,
     to(each.path),
@@ -109,7 +109,7 @@ function shown({ group, lines, line_count, head_count, unreadable_count, expecte
     ["missing since ", when(each.time_ms)],
   ]);
   return [
-    past.stopped && h("div", { class: "box stopped" }, when(past.stopped.time_ms), " ", stopShown(past.stopped)),
+    past.stopped && h("div", { class: "box stopped" }, h("div", { class: "quiet" }, "The last trial ended at ", when(past.stopped.time_ms), ":"), stopShown(past.stopped)),
     h("h2", {}, "Hosts ", h("small", {}, claim(heads), " in ", to(group))),
     rows.length + missing.length > 0 && table(["Host", "Path", "State", "Version", "Problem"], [...missing, ...rows]),
     past.left_count > missing.length && remark(`and ${counted(past.left_count - missing.length, "other missing host")}`),

@@ -3,7 +3,7 @@ import { apiGet, apiPost, WORK_MS } from "./api.js";
 import { serverNow } from "./clock.js";
 import { counted, time } from "./display.js";
 import { button, fill, h } from "./dom.js";
-import { fillOrExplain } from "./fallbacks.js";
+import { fillOrExplain, thatYouMaySee } from "./fallbacks.js";
 import { refill } from "./focus.js";
 import { claim } from "./freshness.js";
 import { AGE_MS_MAX, card, Recipes } from "./recipes.js";
@@ -15,6 +15,8 @@ import { crumbs } from "./znode.js";
 
 /** A search sleeps for as long as it works, so the pause after it is about five times its duration. */
 const SEARCH_BACKOFF = 10;
+/** The server reads at most so many paths at once. */
+const PATHS_MAX = 200;
 /** The statuses with which proxies refuse a method. */
 const REFUSALS = [401, 403, 404, 405, 501];
 
@@ -33,7 +35,7 @@ export class LocksView {
     this.typing = 0;
     /** @type {Recipes} */
     this.found = new Recipes(h("div", { class: "uses" }), (query) => this.read(query), (answer) => this.listed(answer));
-    /** What the last search has found, or null if there was none for this query. @type {{paths: string[], is_cut: boolean, zxid: string} | null} */
+    /** What the searches have found, or null if there was none for this query. @type {{paths: string[], is_cut: boolean, zxid: string} | null} */
     this.searched = null;
     this.mayPost = true;
     this.lag = h("p", { class: "searched unknown" });
@@ -54,9 +56,10 @@ export class LocksView {
   /** Take the result of a search, and read the list if it has other locks now. @param {any} found */
   take({ beginMs, ...found }) {
     const before = this.searched;
-    this.searched = found;
+    // A lock that is free during one search may be taken again long before the next.
+    this.searched = { ...found, paths: [...new Set([...found.paths, ...(before?.paths ?? [])])].slice(0, PATHS_MAX) };
     fill(this.lag, `The last search was at ${time(beginMs)}, so locks and services that have come into use since may be missing. Those below are current. `, button({ text: "Search now", onclick: doing(() => this.search.renew()) }));
-    if (before && JSON.stringify([before.paths, before.is_cut]) !== JSON.stringify([found.paths, found.is_cut])) this.found.refresher.renew();
+    if (before && (before.is_cut !== found.is_cut || !new Set(before.paths).isSupersetOf(new Set(found.paths)))) this.found.refresher.renew();
   }
 
   /** @param {Recipes["query"]} query */
@@ -129,7 +132,7 @@ export class LocksView {
     return [
       ...group(false, ["lock or election", "locks and elections"], "contender"),
       ...group(true, ["service", "services"], "instance"),
-      !uses.length && h("p", { class: "quiet box" }, this.found.query.filter ? ["Nothing matches. ", unknown(answer, "Some addresses are")] : claim(`No lock, election or service ${is_cut ? "was found" : "is in use here"}.`)),
+      !uses.length && h("p", { class: "quiet box" }, this.found.query.filter ? [`Nothing${thatYouMaySee()} matches. `, unknown(answer, "Some addresses are")] : claim(`No lock, election or service${thatYouMaySee()} ${is_cut ? "was found" : "is in use here"}.`)),
       is_cut && h("p", { class: "quiet box" }, "The search stops after 200 results, or after the living ephemerals and 200,000 more znodes. To search below a znode, type its path into the filter, and press Enter."),
     ];
   }

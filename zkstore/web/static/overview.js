@@ -1,10 +1,10 @@
 import { about } from "./about.js";
 import { apiGet } from "./api.js";
-import { txnsShown } from "./changes.js";
+import { noChanges, txnsShown } from "./changes.js";
 import { hourChart, meter, percent } from "./charts.js";
 import { clientAddress, counted, duration, minute, number, passed, rate, size, time } from "./display.js";
 import { button, fill, h, table } from "./dom.js";
-import { closed, fillOrExplain } from "./fallbacks.js";
+import { closed, damageNotice, fillOrExplain } from "./fallbacks.js";
 import { faultsShown, healthOf, withCode } from "./faults.js";
 import { refill } from "./focus.js";
 import { claim } from "./freshness.js";
@@ -49,9 +49,9 @@ export class OverviewView {
   }
 
   /** @param {any} found */
-  drawTxns({ txns, until }) {
-    this.zxid = until;
-    refill(this.txns, txns.length ? txnsShown(txns) : h("p", { class: "quiet box" }, "Nothing has changed yet."));
+  drawTxns(found) {
+    this.zxid = found.until;
+    refill(this.txns, txnsShown(found.txns), damageNotice(found) || (!found.txns.length && h("p", { class: "quiet box" }, noChanges(found))));
   }
 
   /** @param {import("./router.js").Place} place its `tab` names the minute, in ms since 1970 */
@@ -66,14 +66,15 @@ export class OverviewView {
   draw(found) {
     const { load, limits } = found;
     const changes = about.sees_past && part("Latest changes", h("a", { href: link({ view: "changes", path: "/" }) }, "All changes"), this.txns);
+    const warned = warnings(found);
     this.element.classList.toggle("is-past", Boolean(load?.minute_ms));
     refill(
       this.element,
       h("div", { class: "title" }, h("h1", {}, "Overview"), load && period(load)),
-      tiles(found),
+      tiles(found, warned.length),
       faultsShown(found),
       silenceNotice(found, "So its clients and its load are unknown, also for the past hour."),
-      warnings(found),
+      warned.length > 0 && h("div", { class: "alarm scrolled warnings" }, warned.map((line) => h("p", {}, line))),
       load ? [standout(load), peak(load), chart(load), limitsShown(limits), ...this.tables(load)] : closed("the load"),
       this.largest,
       changes,
@@ -130,15 +131,15 @@ function period({ minutes, minute_ms }) {
   return h("div", { class: "actions period" }, said, earlier && step("Earlier", earlier), later && step("Later", later), minute_ms && step("Back to now", ""));
 }
 
-/** @param {any} found */
-function tiles({ mode, doubt, zxid, znodes, connections, data_bytes, disk_bytes, backup_ms, snapshot, load, warnings, health: judged }) {
+/** @param {any} found @param {number} warningCount */
+function tiles({ mode, doubt, zxid, znodes, connections, data_bytes, disk_bytes, backup_ms, snapshot, load, health: judged }, warningCount) {
   const tile = (/** @type {string} */ name, /** @type {string} */ view, /** @type {any} */ value, /** @type {any[]} */ ...more) =>
     h("a", { class: "card tile", href: link({ view, path: "/" }) }, h("small", {}, name), h("strong", {}, value), details(...more));
   const now = load?.minute_ms ? " now" : ""; // only the load is that of the chosen minute
   const servers = load?.servers ?? [];
   const up = judged.members_in_sync + judged.members_unchecked;
   const trouble = up < judged.members && judged.summary ? `${up} of ${judged.members} servers` : judged.faults.length && counted(judged.faults.length, "fault");
-  const health = !zxid ? "Not serving" : mode === "read-only" ? "Read-only" : doubt ? "No quorum" : trouble || (warnings.length ? counted(warnings.length, "warning") : "Serving");
+  const health = !zxid ? "Not serving" : mode === "read-only" ? "Read-only" : doubt ? "No quorum" : trouble || (warningCount ? counted(warningCount, "warning") : "Serving");
   const spare = judged.summary && judged.failures_tolerated !== null && judged.failures_tolerated >= 0 && `${judged.failures_tolerated || "no"} more may fail`;
   const leader = servers.find((/** @type {any} */ each) => each.mode === "leader");
   const roles = leader && servers.length > 1 ? `${servers.length} servers · leader: ${leader.name}` : `mode: ${mode}`;
@@ -154,14 +155,13 @@ function tiles({ mode, doubt, zxid, znodes, connections, data_bytes, disk_bytes,
   );
 }
 
-/** @param {any} found */
+/** Return a line for each warning that is no fault. @param {any} found */
 function warnings({ warnings, health }) {
   const isFault = (/** @type {(fault: any) => boolean} */ test) => health.faults.some(test);
-  const lines = [
+  return [
     ...health.notes.map((/** @type {string} */ note) => ["Warning: ", withCode(note)]),
     ...warnings.filter((/** @type {any} */ { kind, message }) => !isFault((fault) => fault.cause === message || (kind === "fork" && fault.kind === kind))).map((/** @type {any} */ { message, path, server }) => [server ? `Server ${server}: ` : "Warning: ", message, " ", path && h("a", { href: link({ view: "tree", path }) }, "Show it")]),
   ];
-  return lines.length ? h("div", { class: "alarm scrolled warnings" }, lines.map((line) => h("p", {}, line))) : null;
 }
 
 /** Return the clients by their load. A sum of many light sessions must not hide the heaviest one. @param {any} load @returns {any[]} */

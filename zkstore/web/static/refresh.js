@@ -4,6 +4,8 @@ import { fill } from "./dom.js";
 import { LATE_MS, markFailure, markOld } from "./freshness.js";
 
 const PAUSE_MS = 2500;
+/** A refusal lasts until somebody grants a right, so each one doubles the pause, up to this. */
+export const REFUSED_MS_MAX = 60_000;
 const SLOW = "The server is slow to answer";
 const COSTLY = "This is much work for the server, so it is read less often";
 
@@ -21,7 +23,8 @@ export const renewShown = () => Promise.all(refreshers.filter((each) => each.ele
 /** Fetches and draws a view's data, and does so again every few seconds while the view is shown. */
 export class Refresher {
   /**
-   * @param {HTMLElement} element @param {() => Promise<any>} ask @param {(answer: any) => void} draw
+   * @param {HTMLElement} element @param {() => Promise<any>} ask an answer that stands for an error has its `status`
+   * @param {(answer: any) => void} draw
    * @param {object} [how]
    * @param {number} [how.backoff] the pause after a request is at least this many times the work that the server reports for it
    * @param {number} [how.pauseMs] the shortest time from one request to the next
@@ -41,6 +44,8 @@ export class Refresher {
     this.nextMs = 0;
     /** Since when the view should have been read again, or Infinity. */
     this.dueMs = Infinity;
+    /** The pause after a refusal, or 0. */
+    this.refusedMs = 0;
     refreshers.push(this);
   }
 
@@ -48,7 +53,7 @@ export class Refresher {
   clear() {
     this.turn++;
     this.drawn = this.drawnHealth = "";
-    this.askedMs = this.nextMs = 0;
+    this.askedMs = this.nextMs = this.refusedMs = 0;
     this.dueMs = Infinity;
     markFailure(this.element, null);
     fill(this.element);
@@ -57,14 +62,14 @@ export class Refresher {
   /** Only the latest call draws. @param {boolean} [mayWait] */
   async learn(mayWait = false) {
     const turn = ++this.turn;
-    let workMs = 0;
+    let [workMs, status] = [0, 0];
     this.askedMs = performance.now();
     this.nextMs = Infinity;
     try {
       const answer = await this.ask();
       if (turn !== this.turn) return;
       markFailure(this.element, null);
-      workMs = answer[WORK_MS] ?? 0;
+      [workMs, status] = [answer[WORK_MS] ?? 0, answer.status];
       const [said, health] = [JSON.stringify(answer), JSON.stringify([answer.silent, this.health(answer)])];
       if (mayWait && (said === this.drawn || (health === this.drawnHealth && this.isInUse()))) return;
       [this.drawn, this.drawnHealth] = [said, health];
@@ -72,12 +77,14 @@ export class Refresher {
     } catch (error) {
       if (turn !== this.turn) return;
       workMs = /** @type {any} */ (error).reply?.[WORK_MS] ?? 0;
+      ({ status } = /** @type {any} */ (error));
       if (!mayWait) this.drawn = this.drawnHealth = ""; // the caller shows the error in the figures' place
       markFailure(this.element, this.drawn ? /** @type {Error} */ (error) : null);
       if (!mayWait) throw error;
     } finally {
       if (turn === this.turn) {
         this.nextMs = performance.now() + this.backoff * workMs;
+        this.refusedMs = status === 403 ? Math.min(2 * (this.refusedMs || PAUSE_MS), REFUSED_MS_MAX) : 0;
         this.dueMs = Infinity;
       }
     }
@@ -96,7 +103,7 @@ export class Refresher {
     const { element } = this;
     const nowMs = performance.now();
     const isSound = this.drawn && !element.matches(".is-stale");
-    const lastsMs = this.pauseMs + (isSound ? delayMs : 0);
+    const lastsMs = this.refusedMs || this.pauseMs + (isSound ? delayMs : 0);
     if (!element.isConnected || nowMs < this.askedMs + lastsMs) {
       this.dueMs = Infinity;
       return;

@@ -3,6 +3,7 @@ import { apiGet, stream } from "./api.js";
 import { serverNow } from "./clock.js";
 import { counted, time } from "./display.js";
 import { fill, h, icon } from "./dom.js";
+import { thatYouMaySee } from "./fallbacks.js";
 import { focusPane } from "./focus.js";
 import { go, here, link } from "./router.js";
 
@@ -120,7 +121,7 @@ export class Search {
         list.append(...piece.found.map((/** @type {any} */ each) => this.hit(each, text)));
         fill(status, `${counted(count, "match", "matches")}${piece.is_cut ? " and more" : ""} in ${counted(piece.looked_at, "znode")}${when}`);
       });
-      if (!count) fill(status, this.top() === "/" ? `Nothing matches${when}.` : `Nothing matches in ${this.top()}${when}.`);
+      if (!count) fill(status, `Nothing${thatYouMaySee()} matches${this.top() === "/" ? "" : ` in ${this.top()}`}${when}.`);
     } catch (error) {
       const failed = /** @type {import("./api.js").ApiError} */ (error);
       if (signal === this.stopping.signal) this.foundKey = "";

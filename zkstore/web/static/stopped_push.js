@@ -5,13 +5,15 @@ import { link } from "./router.js";
 const SHOWN = 5;
 
 /** Describe a push that its trial has stopped. @param {any} stopped */
-export function stopShown({ path, label, hosts, host_count, is_aborted }) {
-  const reasons = hosts.map((/** @type {any} */ each) => h("div", {}, each.host, ": ", each.reason));
+export function stopShown({ path, label, hosts, host_count, has_failed, is_aborted }) {
+  const reasons = hosts.map((/** @type {any} */ each) => h("div", has_failed ? {} : { class: "quiet" }, has_failed ? [each.host, ": ", each.reason] : ["It was waiting for ", each.host, "."]));
   return [
     h("strong", { class: "warned" }, label ? `Push ${label} stopped` : "Push stopped"),
     ". Nothing was written to ",
     h("a", { href: link({ view: "tree", path, at: "", tab: "" }) }, path),
     ".",
+    is_aborted && h("div", {}, "Somebody else has ended the trial, as push --at-once does."),
+    !is_aborted && !has_failed && h("div", {}, "No host has reported a failure. The push was interrupted, or gave up; its output says which."),
     reasons.slice(0, SHOWN),
     host_count > SHOWN &&
       h(
@@ -21,7 +23,5 @@ export function stopShown({ path, label, hosts, host_count, is_aborted }) {
         reasons.slice(SHOWN),
         host_count > hosts.length && h("div", { class: "quiet" }, `The pusher's output names the other ${counted(host_count - hosts.length, "host")}.`),
       ),
-    is_aborted && h("div", {}, "Somebody else has ended the trial, as push --at-once does."),
-    !is_aborted && !host_count && h("div", {}, "No host has failed. The pusher has given up or died; its output says why."),
   ];
 }

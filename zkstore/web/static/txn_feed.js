@@ -1,6 +1,7 @@
 import { apiGet } from "./api.js";
 import { button, h } from "./dom.js";
 import { markFailure, markIfLate } from "./freshness.js";
+import { REFUSED_MS_MAX } from "./refresh.js";
 import { rerender } from "./router.js";
 
 /** Fetches the txns that are newer than a displayed list, for as long as the list is shown. */
@@ -26,6 +27,7 @@ export class TxnFeed {
     const { known } = this;
     if (!known?.list.isConnected || known.isAsking || !zxid || BigInt(zxid) <= BigInt(known.zxid)) return;
     known.isAsking = true;
+    let { pauseMs } = this;
     try {
       const found = await markIfLate(known.list, apiGet("txns", { path: known.path, after: known.zxid, all: String(this.all), stopped: "true" }));
       if (this.known !== known) return; // the user has navigated away
@@ -34,8 +36,9 @@ export class TxnFeed {
       markFailure(known.list, null);
     } catch (error) {
       markFailure(known.list, /** @type {Error} */ (error)); // the next status event retries
+      if (/** @type {import("./api.js").ApiError} */ (error).status === 403) pauseMs = REFUSED_MS_MAX;
     } finally {
-      setTimeout(() => (known.isAsking = false), this.pauseMs);
+      setTimeout(() => (known.isAsking = false), pauseMs);
     }
   }
 

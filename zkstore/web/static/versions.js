@@ -3,7 +3,7 @@ import { apiGet, bytes } from "./api.js";
 import { aclDifference, rowsShown } from "./diff.js";
 import { exactTime, passed, time, zxidBefore } from "./display.js";
 import { button, fill, h } from "./dom.js";
-import { fillOrExplain } from "./fallbacks.js";
+import { damageNotice, fillOrExplain } from "./fallbacks.js";
 import { recognise, show } from "./formats.js";
 import { here, link } from "./router.js";
 import { undo } from "./subtrees.js";
@@ -27,9 +27,8 @@ class Versions {
     this.zxid = "";
     /** @type {Map<string, HTMLElement>} */
     this.items = new Map();
-    /** @type {Map<string, boolean>} see `undoneAmong` */
-    this.undone = new Map();
-    this.isUndoable = true;
+    /** The zxids of the versions that the user could undo now. @type {Set<string>} */
+    this.undoable = new Set();
     this.list = h("div", { class: "version-list", role: "group", "aria-label": "Versions" });
     this.compared = h("div");
     this.element = h("div", { class: "versions" }, this.list, this.compared);
@@ -54,16 +53,18 @@ class Versions {
       if (version.found_at) this.list.append(item);
       else this.list.prepend(item);
     }
-    this.undone = undoneAmong(found);
-    for (const version of found) this.items.get(keyOf(version))?.querySelector(".undone")?.toggleAttribute("hidden", !this.undone.get(version.zxid));
-    if (this.undone.has(this.zxid)) this.compared.querySelector(".actions > button")?.remove();
+    const undone = undoneAmong(found);
+    for (const version of found) this.items.get(keyOf(version))?.querySelector(".undone")?.toggleAttribute("hidden", !undone.get(version.zxid));
+    const undoable = found.filter((each) => each.is_undoable && !undone.has(each.zxid));
+    this.undoable = new Set(undoable.map((each) => each.zxid));
+    if (!this.undoable.has(this.zxid)) this.compared.querySelector(".actions > button")?.remove();
   }
 
   /** @param {any} version */
   async choose(version) {
     this.zxid = version.zxid;
     for (const [key, item] of this.items) item.ariaPressed = String(key === keyOf(version));
-    const isUndoable = this.isUndoable && !version.is_trial && !version.is_ephemeral && !this.undone.has(version.zxid);
+    const isUndoable = this.undoable.has(version.zxid);
     const shown = h("div", { class: "compared" }, h("p", { class: "quiet" }, "Reading the history …"));
     fill(this.compared, shown); // Nobody must press the buttons of the previous version meanwhile.
     await fillOrExplain(shown, "this znode's history", async () => fill(shown, await changeShown(this.path, version, isUndoable)));
@@ -101,13 +102,13 @@ export async function versions(body, path, asOf = "") {
   const older = h("p", { class: "quiet", hidden: true }, "There are older versions. ", h("code", {}, lister), " lists them all", about.is_live ? " for a super user." : ".");
   fill(body, kept ? [kept.element, older] : h("p", { class: "quiet" }, "Reading the history …"));
   kept?.scrollToChosen();
-  const { versions: found, is_cut: isCut, is_undoable: isUndoable } = await apiGet("versions", { path });
-  if (!found.length) return fill(body, h("p", { class: "quiet box" }, "You may not see this znode's history, because its earlier ACL did not let you read it."));
-  older.hidden = !isCut;
-  shown.isUndoable = isUndoable;
+  const answer = await apiGet("versions", { path });
+  const found = answer.versions;
+  if (!found.length) return fill(body, damageNotice(answer) || h("p", { class: "quiet box" }, "You may not see this znode's history, because its earlier ACL did not let you read it."));
+  older.hidden = !answer.is_cut;
   shown.add(found);
-  if (kept) return;
-  fill(body, shown.element, older);
+  if (kept) return body.append(damageNotice(answer) || "");
+  fill(body, shown.element, older, damageNotice(answer));
   const wasThere = (/** @type {any} */ version) => !asOf || Boolean(version.found_at) || BigInt(version.zxid) <= BigInt(asOf);
   const wanted = found.find((/** @type {any} */ version) => (named ? version.zxid === named : !version.is_trial && wasThere(version)));
   const chosen = shown.choose(wanted ?? (named ? { zxid: named } : found[0])); // A txn may be older than the listed ones.

@@ -3,7 +3,7 @@ import { apiPost } from "./api.js";
 import { attempt } from "./dialog.js";
 
 /** @typedef {{path: string, data: string, size: number, is_whole: boolean, kind: string, ttl_ms?: number, session?: string, watched_by?: {count: number, first: string},
- *   zxid: string, stat: any, acl: Entry[], may: string[], has_hosts?: boolean}} Znode */
+ *   zxid: string, stat: any, acl: Entry[], may: string[], may_restore: boolean, has_hosts?: boolean}} Znode */
 /** @typedef {{scheme: string, id: string, may: string[], password?: string}} Entry */
 
 export const RIGHTS = ["read", "write", "create", "delete", "admin"];

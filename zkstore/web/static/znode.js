@@ -1,6 +1,7 @@
 import { about } from "./about.js";
 import { address, apiGet, bytes, saveFile } from "./api.js";
 import { ChildPages } from "./child_pages.js";
+import { serverNow } from "./clock.js";
 import { create } from "./create.js";
 import { attempt, dialog, note } from "./dialog.js";
 import { ago, counted, duration, join, nameOf, number, passed, size, time } from "./display.js";
@@ -215,7 +216,7 @@ export class ZnodePane {
     return h(
       "div",
       { class: "actions" },
-      at ? button({ icon: "undo", text: "Bring this back", kind: "main", onclick: bringBack }) : null,
+      at && (!about.is_live || (about.may_write && znode.may_restore)) ? button({ icon: "undo", text: "Bring this back", kind: "main", onclick: bringBack }) : null,
       may("write") && !isFolder ? button({ icon: "edit", text: "Edit", kind: "main", title: "Edit (e)", onclick: edits }) : null,
       may("create") && znode.kind !== "ephemeral"
         ? button({ icon: "add", text: "New", title: "New child (n)", onclick: () => create(znode) })
@@ -431,30 +432,53 @@ function children(body, place) {
   return () => folder.refresh();
 }
 
-/** @param {HTMLElement} body @param {Znode} znode @param {Place} place */
-function access(body, znode, place) {
-  const all = RIGHTS;
+const EXPLAINED = /** @type {Record<string, string>} */ ({ read: "read its data and list its children", write: "change its data", create: "create children", delete: "delete children", admin: "change its ACL" });
+
+/** @param {import("./writes.js").Entry[]} acl */
+function aclTable(acl) {
   const said = (/** @type {import("./writes.js").Entry} */ entry) => {
     if (entry.scheme === "world") return "Everybody";
     if (entry.scheme !== "ip") return `${entry.id.split(":")[0] || entry.scheme} (${entry.scheme})`;
     if (entry.id.startsWith("0.") && !entry.may.length) return `A mark of zkstore access (${entry.id})`;
     return `Clients from ${entry.id}`;
   };
-  const explained = { read: "read its data and list its children", write: "change its data", create: "create children", delete: "delete children", admin: "change its ACL" };
+  return h(
+    "table",
+    { class: "access" },
+    h("thead", {}, h("tr", {}, h("th", {}, "Who"), RIGHTS.map((right) => h("th", { title: EXPLAINED[right] }, right)))),
+    h("tbody", {}, acl.map((entry) =>
+      h("tr", {}, h("th", { scope: "row" }, said(entry)), RIGHTS.map((right) =>
+        h("td", { class: entry.may.includes(right) ? "yes" : "quiet" }, entry.may.includes(right) ? "yes" : "–"))))),
+  );
+}
+
+/** Return an element that comes to show the other ACLs in a znode's subtree. @param {Znode} znode */
+function aclsBelow({ path, acl: own }) {
+  const element = h("section", { class: "part", "aria-label": "Other ACLs below" }, h("p", { class: "quiet" }, "Reading the ACLs below …"));
+  const title = h("h2", {}, "Other ACLs below ", h("small", {}, `at ${time(serverNow())}`));
+  const group = (/** @type {any} */ { acl, count, tops, top_count }) => [
+    h("p", { class: "paths scrolled" }, h("strong", {}, counted(count, "znode")), " at or below ", tops.flatMap((/** @type {string} */ each) => [", ", h("a", { href: link({ path: each }) }, each)]).slice(1), top_count > tops.length && ` and ${counted(top_count - tops.length, "other")}`),
+    acl ? aclTable(acl) : h("p", { class: "quiet box" }, "You may not read these ACLs, or list the znodes below."),
+  ];
+  fillOrExplain(element, "this znode", async () => {
+    const { acls, is_cut } = await apiGet("acls", { path });
+    const isNew = (/** @type {import("./writes.js").Entry} */ { scheme, id }) => !own.some((each) => each.scheme === scheme && each.id === id);
+    const end = is_cut ? ["This subtree is too large to show here, so there may be others. ", h("code", {}, "zkstore access PATH"), " lists all."] : !acls.length && "All znodes below have the same ACL.";
+    fill(element, title, acls.flatMap(group), roleMembers(acls.flatMap((/** @type {any} */ each) => each.acl ?? []).filter(isNew)), end && h("p", { class: "quiet" }, end));
+  });
+  return element;
+}
+
+/** @param {HTMLElement} body @param {Znode} znode @param {Place} place */
+function access(body, znode, place) {
   fill(
     body,
-    h(
-      "table",
-      { class: "access" },
-      h("thead", {}, h("tr", {}, h("th", {}, "Who"), all.map((right) => h("th", { title: explained[/** @type {keyof typeof explained} */ (right)] }, right)))),
-      h("tbody", {}, znode.acl.map((entry) =>
-        h("tr", {}, h("th", { scope: "row" }, said(entry)), all.map((right) =>
-          h("td", { class: entry.may.includes(right) ? "yes" : "quiet" }, entry.may.includes(right) ? "yes" : "–"))))),
-    ),
+    aclTable(znode.acl),
     roleMembers(znode.acl),
-    h("p", {}, about.may_write ? "You may " : "The ACL lets you ", sentence(znode.may.map((right) => (right === "delete" ? "delete it" : explained[/** @type {keyof typeof explained} */ (right)]))), about.may_write ? "." : ", but this view is read-only."),
+    h("p", {}, about.may_write ? "You may " : "The ACL lets you ", sentence(znode.may.map((right) => (right === "delete" ? "delete it" : EXPLAINED[right]))), about.may_write ? "." : ", but this view is read-only."),
     h("p", { class: "quiet" }, "The parent's ACL decides who may delete a znode. An ACL does not protect the znodes below. A super user may do everything."),
     about.may_write && !place.at && znode.may.includes("admin") ? button({ icon: "edit", text: "Change", onclick: doing(() => editAcl(znode)) }) : null,
+    !place.at && znode.stat.num_children > 0 && aclsBelow(znode),
   );
 }
 
