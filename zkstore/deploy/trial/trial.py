@@ -31,6 +31,7 @@ from zkstore.client.retrying import SESSION_ERRORS, TRANSIENT_ERRORS
 from zkstore.client.session_lease import SessionLease
 from zkstore.deploy.formats import trial_listing, trials
 from zkstore.deploy.formats.fleets import Fleet
+from zkstore.deploy.formats.pushed_versions import Listings
 from zkstore.deploy.formats.reports import WENT_BACK, Report
 from zkstore.deploy.formats.trials import Change, Record, TrialStep
 from zkstore.deploy.push import push_sender
@@ -241,7 +242,9 @@ class Trial:
             await self._store_first_fleet(first)
             must_queue = await self._open_group(first)
         if not must_queue:
-            return await self._write_unqueued()
+            prepared = await self._write_unqueued()
+            await self._leave_trace(prepared)
+            return prepared
         self._znodes = TrialZnodes(await self._open_session(), self._group_path, self._push.top)
         with self._znodes.while_alive(), suppress(*SESSION_ERRORS):
             await self._queue()
@@ -468,6 +471,18 @@ class Trial:
 
         self.state = TrialState.WRITING
         return await push_sender.run(self._client, self._push, applies=True, guard=guard)
+
+    async def _leave_trace(self, prepared: Prepared) -> None:
+        """If a push writes nothing, queue for a moment, so that the web UI no longer shows a stopped one as the last.
+
+        That is not needed while a push has written the newest listing, and is never worth an error.
+        """
+        written_zxid, pushed_zxid = Listings(prepared.tree.znodes).last_zxids(self._push.top)
+        if self._group_path and written_zxid > pushed_zxid and not (prepared.plan.writes or prepared.plan.is_refused):
+            with anyio.move_on_after(_QUIET_WAIT_S), suppress(errors.ClientError, errors.RequestError):
+                async with self._new_client() as own:
+                    znodes = TrialZnodes(await own.session_lease(), self._group_path, self._push.top)
+                    await znodes.join_queue(self._push.stamp.label)
 
     async def _commit(self, tried: Prepared) -> Prepared:
         """Plan again, and commit only the tried files, for the same fleets, and only while the hosts still run them."""
