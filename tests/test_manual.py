@@ -55,6 +55,8 @@ def test_what_a_page_shows_works_as_it_stands(topic: str, tmp_path: Path) -> Non
         return
     if topic in ("observe", "migrate"):
         require_apache()
+    if topic == "recovery":
+        page += (Path(__file__).parent / "restoring/rehearsals.md").read_text()
     documented.run(page, tmp_path)
 
 
