@@ -1,6 +1,7 @@
 """The manual and the README: every command in them works, and every page can be found."""
 
 import ast
+import inspect
 import re
 import signal
 import subprocess
@@ -429,11 +430,21 @@ def test_every_command_and_word_stands_in_the_manual_and_no_other() -> None:
 def test_the_reference_has_every_public_name_of_the_client_and_each_member() -> None:
     page = manual.page("reference")
     for name in client.__all__:
-        assert re.search(rf"^(##+ {name}$|{name} = )", page, re.MULTILINE)
+        assert re.search(rf"^(##+ {name}$|{name} = |\| `{name}` \|)", page, re.MULTILINE)
     for member in (name for name in dir(client.Client) if not name.startswith("_")):
         assert f"\n### Client.{member}\n" in page
     assert "```py\nasync def delete(path: str, *, version: int = -1, recursive: bool = False) -> None\n```" in page
-    assert "### BlockingClient.time_limit" in page and "### Watch.fail" not in page
+    assert "### BlockingClient.time_limit" in page and "Watch.fail" not in page
+
+
+def test_the_reference_names_each_method_that_only_a_class_for_threads_has() -> None:
+    page = manual.page("reference")
+    for name in client.__all__:
+        if name.startswith("Blocking") and (twin := getattr(client, name.removeprefix("Blocking"), None)):
+            methods = inspect.getmembers(getattr(client, name), inspect.isfunction)
+            public = {each for each, method in methods if each[0] != "_" and "Internal:" not in (method.__doc__ or "")}
+            own = public - {*dir(twin), "open", "close"}
+            assert [each for each in own if not re.search(rf"(?m)^### Blocking\w+\.{each}$", page)] == []
 
 
 def test_the_examples_of_the_reference_are_python() -> None:

@@ -11,7 +11,6 @@ from enum import Enum
 from typing import Any, Final
 
 import zkstore.client
-from zkstore.client.threads.wrappers import BlockingWrapper
 from zkstore.common.failpoints import Injection
 from zkstore.testing.chroot import Chroot
 from zkstore.testing.proxy import FaultNotFiredError, Proxy
@@ -22,6 +21,48 @@ _WIDTH_MAX: Final = 100
 _INTERNAL: Final = "Internal:"
 """A docstring with this prefix marks an internal method, which the reference omits."""
 _MARKUP: Final = re.compile(r"`[^`]*`|\[[^]]+\]\([\w-]+\.md|([*<\[])")
+_TWIN_SUMMARY: Final = re.compile(r"^An? `\w+` for threads(: `[^`]*`)?\.")
+
+_NAMES_BY_PARAGRAPHS: Final = {
+    1: """
+        dial_tcp AddWatchMode Address Announcement.update ChangeKind Client.close Client.create_with_stat
+        Client.double_barrier Client.history Client.in_background Client.open Client.session_lease DoubleBarrier.enter
+        DoubleBarrier.leave Endpoint EventType Group.changes Group.is_behind Group.sync GuardedTransaction Held.is_lost
+        Held.wait_lost Held.waiting History.children_at History.events History.records_at History.report_backup
+        History.resolve History.segments History.slices HistoryFacts LiveService.changes LiveService.is_behind
+        LiveService.sync LiveSetting.changes LiveSetting.is_behind Lock.contenders Lock.held_by Mirror.is_behind
+        Mirror.is_exact Mirror.is_of_one_moment Mirror.snapshot Mirror.sync Mirror.unreadable Mirror.zxid
+        MirrorSnapshot.is_complete PastEvent Queue.dead Queue.put_back Registration.update SessionLease.confirm
+        SessionLease.is_over SessionLease.on_end SessionLease.relied_on Slice WatchEvent WatchKind Znode
+        BarrierBrokenError InvalidSettingError LockLostError LockTimeoutError Chroot.child Ensemble.lead Proxy.check
+        Proxy.crash_at Proxy.expire Proxy.lose_reply Proxy.lose_request Proxy.wait_until_healed Server.run
+        Server.sessions Server.shun Server.start Request
+    """,
+    2: """
+        Change Changes Client.children_of Client.children_with_data Client.discover Client.ensure_path Client.group
+        Client.queue Client.read_lock Client.semaphore Client.states Client.write_lock Held.transaction MemberChange
+        Mirror.snapshots MirrorSnapshot SessionLease SessionState BlockingClient.close Proxy.inject Server.freeze
+    """,
+    3: """
+        Client.reconfigure Client.register Counter.add Election.run Group.join History LiveSetting.update Mirror.changes
+        QueueItem.requeue
+    """,
+    5: "Registration",
+}
+PARAGRAPHS_SHOWN: Final = {name: count for count, names in _NAMES_BY_PARAGRAPHS.items() for name in names.split()}
+"""The docstrings that go on with rare cases, and how many of their paragraphs the page shows. An example is one."""
+
+_DIFFERENT_FOR_THREADS: Final = (
+    "BlockingClient.close",
+    "BlockingClient.time_limit",
+    "BlockingElection.run",
+    "BlockingHeld.on_lost",
+    "BlockingIterator.close",
+    "BlockingIterator.on_each",
+    "BlockingIterator.receive",
+    "BlockingPartitioner.run",
+)
+"""The methods that the async classes lack, or that behave differently there."""
 
 
 def reference() -> str:
@@ -30,20 +71,21 @@ def reference() -> str:
     aliases = {name: each for name, each in public.items() if inspect.isclass(each) and each.__name__ != name}
     classes = [each for name, each in public.items() if inspect.isclass(each) and name not in aliases]
     errors = [each for each in classes if issubclass(each, Exception)]
-    others = [each for each in classes if each not in errors]
-    others.sort(key=lambda each: (each.__name__.startswith("Blocking"), each is not zkstore.client.Client))
+    blocking = [each for each in classes if each.__name__.startswith("Blocking")]
+    others = [each for each in classes if each not in errors + blocking]
+    others.sort(key=lambda each: each is not zkstore.client.Client)
     parts = []
     for name, value in public.items():
         if inspect.isfunction(value):
-            parts += [f"## {name}", _signature(name, value), *_paragraphs(value.__doc__)]
+            parts += [f"## {name}", _signature(name, value), *_shown(name, value.__doc__)]
     first_classes: dict[tuple[str, ...], str] = {}
     for each in others:
         parts += _class(each, others, first_classes)
     parts += [f"## {name}\n\nAn alias of `{each.__name__}`." for name, each in aliases.items()]
-    parts.append("## Errors")
+    parts += [*_blocking(blocking), "## Errors"]
     for each in errors:
-        bases = " and ".join(f"`{base.__name__}`" for base in each.__bases__)
-        parts += [f"### {each.__name__}", f"A kind of {bases}.", *_paragraphs(each.__doc__)]
+        bases = _listed([base.__name__ for base in each.__bases__])
+        parts += [f"### {each.__name__}", " ".join([*_shown(each.__name__, each.__doc__), f"Base: {bases}."])]
     constants = [f"{name} = {value!r}" for name, value in public.items() if not callable(value)]
     return "\n\n".join([*parts, "## Constants", _code("\n".join(constants))])
 
@@ -59,7 +101,7 @@ def testing_reference() -> str:
 def _class(kind: type, public: list[type], first_classes: dict[tuple[str, ...], str]) -> Iterator[str]:
     """Describe a class. `first_classes` has each member that is described so far, so that none is described twice."""
     yield f"## {kind.__name__}"
-    yield from _paragraphs(kind.__doc__)
+    yield from _shown(kind.__name__, kind.__doc__)
     if (base := next((each for each in kind.__mro__[1:] if each in public), None)) is not None:
         yield f"It has all methods and attributes of `{base.__name__}`."
     if issubclass(kind, Enum):
@@ -70,14 +112,7 @@ def _class(kind: type, public: list[type], first_classes: dict[tuple[str, ...], 
     if issubclass(kind, Mapping):
         yield "You can read it as a dict."
         members = {name: member for name, member in members.items() if not hasattr(Mapping, name)}
-    shared = [
-        name
-        for name in sorted(members)
-        if issubclass(kind, BlockingWrapper) and _is_documented_elsewhere(members[name])
-    ]
-    if shared:
-        yield f"These work as in `{kind.__name__.removeprefix('Blocking')}`, but need no `await`: {_listed(shared)}."
-    descriptions = {name: _member(kind, name, members[name]) for name in sorted(members.keys() - shared)}
+    descriptions = {name: _member(kind, name, members[name]) for name in sorted(members)}
     names_by_class: defaultdict[str, list[str]] = defaultdict(list)
     for name, description in descriptions.items():
         if description:
@@ -85,18 +120,64 @@ def _class(kind: type, public: list[type], first_classes: dict[tuple[str, ...], 
     own_names = names_by_class.pop(kind.__name__, [])
     for other, names in names_by_class.items():
         yield f"These work as in `{other}`: {_listed(names)}."
+    items = {name: item for name in own_names if (item := _list_item(kind, name, descriptions[name]))}
+    if items:
+        yield "\n".join(items.values())
     for name in own_names:
-        yield from (f"### {kind.__name__}.{name}", *descriptions[name])
+        if name not in items:
+            yield from (f"### {kind.__name__}.{name}", *descriptions[name])
+
+
+def _list_item(kind: type, name: str, description: list[str]) -> str | None:
+    """Return one line for a member that needs no more. Each member of `Client` has a heading, for links."""
+    *before, summary = description
+    if kind is zkstore.client.Client:
+        return None
+    if not before:
+        return f"- `{kind.__name__}.{name}`: {summary}"
+    if signature := re.fullmatch(r"```py\n(async )?def (.*)\n```", "".join(before)):
+        return f"- `{signature[1] or ''}{kind.__name__}.{signature[2].removesuffix(' -> None')}`: {summary}"
+    return None
+
+
+def _blocking(classes: list[type]) -> Iterator[str]:
+    """Describe the classes for threads by how they differ from the async classes."""
+    yield "## Classes for threads"
+    yield (
+        "Each class has the methods and attributes of the class whose name lacks `Blocking`, but needs no `await`."
+        " Instead of `with`, you can call `open()` and `close()` on "
+        + _listed([each.__name__ for each in classes if hasattr(each, "open")])
+        + "."
+    )
+    rows = ["| class | what differs |", "| --- | --- |"]
+    alike: list[str] = []
+    for each in classes:
+        text = " ".join(part for part in _paragraphs(each.__doc__) if not part.startswith("```"))
+        text = _TWIN_SUMMARY.sub("", " ".join(text.split()))
+        methods = [path.partition(".")[2] for path in _DIFFERENT_FOR_THREADS if path.startswith(f"{each.__name__}.")]
+        if methods:
+            text += f" See {_listed(methods)} below."
+        (rows if text else alike).append(f"| `{each.__name__}` | {text.strip() or 'nothing'} |")
+    yield "\n".join(rows + alike)
+    for path in _DIFFERENT_FOR_THREADS:
+        class_name, name = path.split(".")
+        kind = getattr(zkstore.client, class_name)
+        yield from (f"### {path}", *_member(kind, name, getattr(kind, name)))
 
 
 def _member(kind: type, name: str, member: object) -> list[str]:
     """Return the paragraphs about a property or a method, and none for any other member."""
     doc = inspect.getdoc(getattr(kind, name)) or ""
+    paragraphs = _shown(f"{kind.__name__}.{name}", doc)
     if isinstance(member, property):
-        return list(_paragraphs(doc))
+        return paragraphs
     if inspect.isfunction(member) and not doc.startswith(_INTERNAL):
-        return [_signature(name, member), *_paragraphs(doc)]
+        return [_signature(name, member), *paragraphs]
     return []
+
+
+def _shown(name: str, doc: str | None) -> list[str]:
+    return list(_paragraphs(doc))[: PARAGRAPHS_SHOWN.get(name)]
 
 
 def _members(kind: type, base: type | None) -> dict[str, Any]:
@@ -107,13 +188,6 @@ def _members(kind: type, base: type | None) -> dict[str, Any]:
     ]
     members = {name: member for owner in owners for name, member in vars(owner).items() if not name.startswith("_")}
     return {name: each.__func__ if isinstance(each, staticmethod) else each for name, each in members.items()}
-
-
-def _is_documented_elsewhere(member: object) -> bool:
-    """Return whether a blocking wrapper's member merely forwards to the async class, which documents it."""
-    if inspect.isfunction(member):
-        return "." in getattr(member, "__wrapped__", print).__qualname__
-    return not isinstance(member, property)
 
 
 class _AsWritten(str):
