@@ -1,6 +1,6 @@
 """Where zkstore deliberately does not behave as Apache ZooKeeper 3.8.0 does, and why.
 
-The manual lists these differences. `tools/apache/differential/known_differences.py` says, by the same names, how the
+The manual lists the common ones. `tools/apache/differential/known_differences.py` says, by the same names, how the
 differential test treats each. `CONFIGURATION` has the differences in how files and variables are read.
 """
 
@@ -8,11 +8,15 @@ from typing import Final, NamedTuple
 
 
 class KnownDifference(NamedTuple):
-    """One row of the manual's table: what differs, and why. `is_in_3_9` if ZooKeeper 3.9 behaves as zkstore does."""
+    """What differs, and why. `is_in_3_9` if ZooKeeper 3.9 behaves as zkstore does.
+
+    The manual omits a difference that `is_rare`: few users meet it, or a message or another table tells them.
+    """
 
     what: str
     why: str
     is_in_3_9: bool = False
+    is_rare: bool = False
 
 
 DIFFERENCES: Final = {
@@ -35,6 +39,7 @@ DIFFERENCES: Final = {
         "server removes the watch.",
         "A client can ask whether its watch still exists. If the watch were gone, the client could tell that the "
         "unreadable znode had changed.",
+        is_rare=True,
     ),
     "closed znodes counted": KnownDifference(
         "getAllChildrenNumber counts the znodes in a subtree. If the client may not read one of these znodes, zkstore "
@@ -47,6 +52,7 @@ DIFFERENCES: Final = {
         "(MarshallingError).",
         "Apache ZooKeeper 3.9 accepts them, and its clients send them.",
         is_in_3_9=True,
+        is_rare=True,
     ),
     "stats in a multi": KnownDifference(
         "The requests create2, createContainer and createTTL return the new znode's path and Stat even when they are "
@@ -59,11 +65,13 @@ DIFFERENCES: Final = {
         "if it is not valid UTF-8 or has characters above U+FFFF. Apache's server alters such a path.",
         "A client expects to get back the path that it sent. No znode is affected, because such paths are not valid "
         "for znodes.",
+        is_rare=True,
     ),
     "unknown opcodes": KnownDifference(
         "A request of an unknown type (opcode) fails with -6 (Unimplemented), and the connection stays open. Apache's "
         "server disconnects.",
         "If a client is newer than the server, only its new kind of request fails, and it keeps its connection.",
+        is_rare=True,
     ),
     "watch modes": KnownDifference(
         "A client can have several kinds of watch on the same path at once, such as a persistent watch and a recursive "
@@ -77,6 +85,7 @@ DIFFERENCES: Final = {
         "request fails with -6 (Unimplemented).",
         "Apache's server accepts these requests without checking permissions. A lone `check` can even damage that "
         "server's transaction log.",
+        is_rare=True,
     ),
     "multi flags": KnownDifference(
         "A multi fails as a whole with -5 (MarshallingError) if one of its creates has unknown flags, or asks for a "
@@ -85,24 +94,28 @@ DIFFERENCES: Final = {
         "Apache ZooKeeper 3.9 does the same. Earlier releases reported the error as the result of the faulty create, "
         "and let createContainer create an ordinary znode.",
         is_in_3_9=True,
+        is_rare=True,
     ),
     "pipelined setACL": KnownDifference(
         "If a write arrives just after a setACL, zkstore checks the write against the new ACL, even if the setACL is "
         "not yet committed.",
         "Apache's server uses the old ACL until the commit, so the result depends on timing. The Apache project has "
         "fixed this, but ZooKeeper 3.9 does not include the fix.",
+        is_rare=True,
     ),
     "wrong passwords": KnownDifference(
         "To resume its session after a reconnection, a client sends the session's id and password. If somebody else "
         "sends that id with a wrong password, the session's real client stays connected. Apache's server disconnects "
         "the real client.",
         "Anybody could otherwise disconnect a client, because every ephemeral znode shows its owner's session id.",
+        is_rare=True,
     ),
     "others' watches": KnownDifference(
         "The request checkWatches, which asks whether a path is watched, finds only the watches of the client that "
         "asks.",
         "Apache's server also finds other clients' watches. Apache ZooKeeper 3.9 corrected that.",
         is_in_3_9=True,
+        is_rare=True,
     ),
     "one-shot watches": KnownDifference(
         "If the request removeWatches names the watch type 1 (children) or 2 (data), it removes only watches that fire "
@@ -114,39 +127,46 @@ DIFFERENCES: Final = {
         "The reply to a failed request ends after its error code. If a multiRead (several reads in one request) fails, "
         "Apache's server may append the results of some of the reads.",
         "Clients do not read those results.",
+        is_rare=True,
     ),
     "ephemeral containers": KnownDifference(
         "A container is a znode that the server deletes once its last child is gone. zkstore never deletes a container "
         "because its creator's session ends, even if the createContainer request had the ephemeral flag. Apache's "
         "server does, if the session ends while that request is in progress.",
         "A container does not belong to a session.",
+        is_rare=True,
     ),
     "endless ttl": KnownDifference(
         "createTTL creates a znode with a time to live (TTL). If the request gives a TTL of -1, and its flags do not "
         "ask for a TTL znode, it fails with the error -8 (BadArguments).",
         "Apache's server accepts the request, and logs a txn that it then cannot apply.",
+        is_rare=True,
     ),
     "the empty path counted": KnownDifference(
         "If the path is an empty string, getAllChildrenNumber returns the same count of znodes as for `/`. Apache's "
         "server returns a count that is higher by one.",
         "The empty path means the root.",
+        is_rare=True,
     ),
     "paths without a slash": KnownDifference(
         "If the path in a checkWatches request is null or contains no slash, zkstore answers that there is no such "
         "watch, whereas Apache's server answers -5 (MarshallingError). If the path in an addWatch request is null, "
         "zkstore answers -5, whereas Apache's server accepts the request.",
         "In Apache ZooKeeper 3.9, checkWatches behaves as in zkstore. A null path cannot be watched.",
+        is_rare=True,
     ),
     "null in a multi": KnownDifference(
         "If a path in a multi is null, the multi fails, but the server's zxid still increases by one. In the replies "
         "of Apache's server, the zxid does not increase.",
         "All other failed writes increase the zxid too, which does no harm.",
+        is_rare=True,
     ),
     "order of ephemerals": KnownDifference(
         "When a session ends, zkstore deletes its ephemeral znodes in a fixed order. If there are very many, it uses "
         "several txns; see the next section. Apache's server deletes them in no particular order, and always in one "
         "txn.",
         "ZooKeeper promises no order. One txn that deleted a million znodes would block all clients for seconds.",
+        is_rare=True,
     ),
     "order of children": KnownDifference(
         "getChildren often lists children in the order of their creation, but the order can change after a restart. "
@@ -159,21 +179,25 @@ DIFFERENCES: Final = {
         "stored as one entry per login. zkstore stores these entries in the order in which the client logged in. "
         "Apache's server stores them in no particular order.",
         "ZooKeeper promises no order, and the order does not affect who has access.",
+        is_rare=True,
     ),
     "odd quotas": KnownDifference(
         "For each quota, a znode named `zookeeper_stats` records how much of the quota is in use. If a client writes "
         "null or malformed data to that znode, zkstore assumes that nothing is in use. Apache's server exits.",
         "A client must not be able to stop the server.",
+        is_rare=True,
     ),
     "watches at the empty path": KnownDifference(
         "If the path of a watch is an empty string, zkstore watches the root, `/`. In Apache's server, such a watch "
         "never fires.",
         "A read with an empty path returns the root, so a watch that this read sets should be on the root too.",
+        is_rare=True,
     ),
     "odd reconfigs": KnownDifference(
         "If a reconfig request (a change of the ensemble's members) is malformed, it fails, but the server's zxid "
         "still increases by one.",
         "All other failed writes increase the zxid too, which does no harm.",
+        is_rare=True,
     ),
     "IPv6 in ACLs": KnownDifference(
         "An ACL may name IPv6 addresses.",
@@ -185,12 +209,14 @@ DIFFERENCES: Final = {
         "lists such a login, getACL shows the literal text `(no user):x` to clients that lack the znode's admin "
         "permission. Apache's server shows `secret:x`.",
         "That one word is enough to log in, so it must be kept as secret as a password.",
+        is_rare=True,
     ),
     "super in ACLs": KnownDifference(
         "The administrator, super, may set an ACL entry that has the scheme `super` instead of a scheme such as "
         "`digest`. Apache's server refuses that with -114 (InvalidACL).",
         "Nobody else can set such an entry, so the entry proves that super wrote the znode. zkstore needs this proof "
         "for the znodes in which it stores its own settings, such as rate limits.",
+        is_rare=True,
     ),
     "roles": KnownDifference(
         "An ACL entry may name a role (see `zkstore manual teams`), and the request whoAmI lists a client's roles. "
@@ -207,6 +233,7 @@ DIFFERENCES: Final = {
         "A server that has no SASL users declines a client's SASL login. If the client then continues that login, "
         "zkstore closes the connection. Apache's server declines again, and keeps the connection open.",
         "Otherwise kazoo would keep trying for ever.",
+        is_rare=True,
     ),
     "long queues": KnownDifference(
         "After 2147483647, the numbers of sequential znodes continue at -2147483648. On Apache's server, further "
@@ -231,26 +258,31 @@ CONFIGURATION: Final = (
         "zkstore refuses a setting such as dataDir if its value is a Windows path, or contains an unexpanded variable "
         "such as `$HOME`. Apache's server creates a directory with that literal name.",
         "The data would end up where you do not expect it.",
+        is_rare=True,
     ),
     KnownDifference(
         "Configuration files are read as UTF-8, or as UTF-16 if they begin with its byte-order mark. Apache's server "
         "reads them as Latin-1.",
         "Today's editors write UTF-8. The comments in a file may still be in any encoding.",
+        is_rare=True,
     ),
     KnownDifference(
         "Without a zoo.cfg, tickTime defaults to 2000 ms. With a zoo.cfg, tickTime defaults to 3000 ms, as in Apache's "
         "server.",
         "ZooKeeper's sample file and container images use 2000.",
+        is_rare=True,
     ),
     KnownDifference(
         "If dataDir is not set, the server stores its data in ./data, and logs a warning. Apache's server does not "
         "start.",
         "You can try zkstore without a configuration file.",
+        is_rare=True,
     ),
     KnownDifference(
         "You can put the settings jute.maxbuffer, readonlymode.enabled and znode.container.* into a zoo.cfg. Apache's "
         "server reads them only from Java's `-D` options.",
         "People often put these settings into zoo.cfg.",
+        is_rare=True,
     ),
     KnownDifference(
         "A server that you start without configuration listens only on localhost. If you give it a zoo.cfg, a server.N "
@@ -272,6 +304,7 @@ CONFIGURATION: Final = (
         "While there is no leader, the admin commands `snapshot` (download the tree), `restore` (upload a tree) and "
         "`shed` (close connections) fail with the HTTP status 503.",
         "If the status were 200, a script would save the error message as if it were a backup.",
+        is_rare=True,
     ),
     KnownDifference(
         "If the ACL of the root znode restricts access, you must log in to run any admin command that shows more than "
@@ -297,6 +330,7 @@ CONFIGURATION: Final = (
         "The admin command `restore` answers with the HTTP status 400 if the uploaded snapshot is damaged, and with "
         "413 if the snapshot is too large.",
         "In both cases the request is at fault. The status 500 would blame the server.",
+        is_rare=True,
     ),
     KnownDifference(
         "For HTTPS, the server presents the same certificate as to its clients (ssl.keyStore). If there is none, it "
@@ -356,20 +390,24 @@ CONFIGURATION: Final = (
         "If the port for Prometheus metrics uses HTTPS but has no trust store (a file of trusted certificates), the "
         "server does not ask that port's callers for a certificate. It logs a warning about this.",
         "Without a trust store, the server could not verify a certificate.",
+        is_rare=True,
     ),
     KnownDifference(
         "autopurge.snapRetainCount, the number of snapshots to keep, may be 1 or 2. Apache's server keeps at least 3.",
         "zkstore needs fewer spare snapshots, because it verifies each snapshot before relying on it.",
+        is_rare=True,
     ),
     KnownDifference(
         "A server refuses to start if it is configured as an observer (peerType=observer), but has no server.N lines "
         "that list its ensemble. Apache's server then runs standalone.",
         "A standalone server would have its own data, separate from the ensemble's.",
+        is_rare=True,
     ),
     KnownDifference(
         "A server refuses to start if its configuration has two different server.N lines with the same number N. "
         "Apache's server uses the last line.",
         "It is unclear which of the two lines the other servers use.",
+        is_rare=True,
     ),
     KnownDifference(
         "If the environment variable ZOO_ENABLE_AUTH is `yes`, zkstore requires all clients to log in. The variable "

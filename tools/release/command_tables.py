@@ -45,13 +45,11 @@ MEANINGS: Final = {
     "observers": "the observers that are in sync with this server",
     "refuse": "makes all servers refuse client connections from an address; example body:"
     ' `{"target": "10.0.0.7", "duration_s": 600}`',
-    "rebalance": "is used by `zkstore rebalance`, which spreads the clients evenly over the servers. With the body"
-    ' `{"server_id": 2, "share": 40}`, server 2 refuses new clients while it has 40 or more, for up to 10 s. If you add'
-    ' `"close_max": 5`, the server also closes up to 5 of the connections that exceed those 40',
+    "rebalance": "is used by `zkstore rebalance`, which spreads the clients evenly over the servers",
     "restore": "replaces the tree with the snapshot that you send as the request's body; clients keep their sessions",
     "ruok": "a health check: status 503 while the server is loading its data, and 200 afterwards",
-    "scrub": "starts a scrub, and returns the scrub's `number`. The scrub is over when the field `ended` of the command"
-    " `scrub_status` reaches that number",
+    "scrub": "starts to check and repair all data files, and returns the scrub's `number`. The scrub is over when the"
+    " field `ended` of the command `scrub_status` reaches that number",
     "compact": "starts a scrub, and then compacts this server's files to free disk space. To get the result, call"
     " `scrub_status`, and read the field `compaction`",
     "scrub_status": "how many scrubs have started and finished (the fields `begun` and `ended`), how many damaged files"

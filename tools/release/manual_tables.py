@@ -8,7 +8,7 @@ a test fails while a page is out of date.
 
 import argparse
 import re
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -27,6 +27,11 @@ from zkstore.settings.declaration import Setting
 
 _GENERATED: Final = re.compile(r"^(<!-- generated: ([^\n]+) -->)$.*?^<!-- end -->$", re.MULTILINE | re.DOTALL)
 _MARKUP: Final = re.compile(r"`[^`]*`|[^\s`]*[*<\[][^\s`]*(?<![.,;:])")
+_RARE_METRICS: Final = re.compile(
+    r"throttle|_token_|_probability|stale_requests|^ensemble_auth|^non_mtls|_tls_handshake|^sessionless|^restore_"
+    r"|^snapshot_|_response_size|_proposal_size|^ttl_|^node_|^sync_processor|revalidate|^learner_|_non_voting"
+)
+"""The manual only names these metrics. The server describes each in its reply to /metrics."""
 
 CHART_FILES: Final = Path(__file__).parents[1] / "image/chart/files"
 """Copies of the alerts and the dashboard. Links would dangle in a chart that is copied elsewhere."""
@@ -108,36 +113,43 @@ def _default(setting: Setting) -> str:
 
 
 def _foreign_settings() -> str:
-    def rows(entries: Iterable[Unsupported]) -> Iterable[Sequence[str]]:
-        return _joined((f"`{entry.pattern}`", _VERDICTS[entry.handling], entry.reason) for entry in entries)
+    def described(entries: Sequence[Unsupported]) -> Iterator[str]:
+        def names(handling: Handling) -> str:
+            return ", ".join(f"`{entry.pattern}`" for entry in entries if entry.handling is handling)
 
-    heading = "setting", "result", "why"
-    return "\n\n".join(
-        (
-            table(heading, rows(UNSUPPORTED)),
-            "On a member of an ensemble, these rows take precedence over the table above:",
-            table(heading, rows(UNSUPPORTED_ON_MEMBERS)),
-        )
-    )
+        warned = ((f"`{entry.pattern}`", entry.reason) for entry in entries if entry.handling is Handling.WARNED)
+        yield f"**The server does not start with:** {names(Handling.REFUSED)}."
+        yield table(("it warns of", "why"), _joined(warned))
+        yield f"**It ignores:** {names(Handling.IGNORED)}."
 
-
-_VERDICTS: Final = {
-    Handling.REFUSED: "an error",
-    Handling.WARNED: "a warning",
-    Handling.IGNORED: "ignored",
-}
+    members = "### In an ensemble\n\nOn a member of an ensemble, these entries take precedence over those above."
+    return "\n\n".join((*described(UNSUPPORTED), members, *described(UNSUPPORTED_ON_MEMBERS)))
 
 
 def _differences(known: Iterable[KnownDifference]) -> str:
-    return table(("zkstore", "why"), ((each.what, each.why) for each in known))
+    return table(("zkstore", "why"), ((each.what, each.why) for each in known if not each.is_rare))
 
 
 def _metrics() -> str:
-    sections = []
+    parts = []
     for heading, metrics in SECTIONS.items():
-        rows = _joined((f"`{_with_label(metric)}`", metric.kind, metric.meaning) for metric in metrics)
-        sections.append(f"## {heading}\n\n{table(('name', 'type', 'what it is'), rows)}")
-    return "\n\n".join(sections)
+        names: dict[str, list[str]] = {"Also": [], "Copies of other metrics": [], "Always 0": []}
+        rows = []
+        for metric in metrics:
+            name = f"`{_with_label(metric)}`"
+            if metric.meaning.startswith("always 0"):
+                names["Always 0"].append(name)
+            elif metric.meaning.startswith("same as"):
+                names["Copies of other metrics"].append(name)
+            elif _RARE_METRICS.search(metric.name):
+                names["Also"].append(name)
+            else:
+                rows.append((name, metric.kind, metric.meaning.partition(". ")[0]))
+        parts.append(f"## {heading}")
+        if rows:
+            parts.append(table(("name", "type", "what it is"), _joined(rows)))
+        parts += [f"{label}: {', '.join(each)}." for label, each in names.items() if each]
+    return "\n\n".join(parts)
 
 
 def _with_label(metric: Metric) -> str:
