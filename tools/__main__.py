@@ -20,7 +20,6 @@ GROUPS: Final = {
     "Measure speed": {
         "benchmark": Command("bench.benchmark", "measure a server, or an ensemble with --servers 3"),
         "bench-request-path": Command("bench.request_path", "measure what a request costs in the replica alone"),
-        "bench-fairness": Command("bench.bystander", "measure how long a light client waits beside heavy ones"),
         "bench-http": Command("bench.http_benchmark", "compare the HTTP API with Consul and etcd"),
         "bench-client": Command("bench.client_benchmark", "compare the client with kazoo"),
         "bench-mirror": Command("bench.mirror_benchmark", "compare the client's mirror with TreeCache, or time follow"),
@@ -28,7 +27,6 @@ GROUPS: Final = {
     "Work with your own servers": {
         "load": Command("bench.load_command", "put a load, a workload or your script on a server"),
         "measure-watches": Command("bench.fanout", "measure how soon a watch event reaches many clients"),
-        "measure-lag": Command("bench.lag", "measure how far one server lags behind another"),
         "copy-keeper": Command("keeper.copy_tree", "copy ClickHouse Keeper's tree for zkstore import"),
     },
     "Simulate": {

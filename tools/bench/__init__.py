@@ -5,10 +5,8 @@ measures/           what it measures, on one server and on three
 workloads/          scripts that outline the requests of real programs
 delays              gives running servers a slow disk and distant peers
 request_path        the CPU time of a request in the replica alone, for tuning
-bystander           how long a light client waits beside the `heavy_loads` of others
 fanout              how long a watch event takes to reach many clients
 http_benchmark      the storage API against Consul and etcd, and with a login, TLS or waiters
-lag                 replication lag between two servers
 client_benchmark    zkstore's client against kazoo, or against an earlier release
 programs            runs ordinary client programs on this code or a release, each under `program_probe`
 mirror_benchmark    the client's mirror against kazoo's and Curator's TreeCache
