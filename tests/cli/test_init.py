@@ -409,7 +409,7 @@ def test_wheels_that_no_host_could_run_are_refused(init: Init) -> None:
             (release("2.0") | release("3.0"), "zkstore 2.0 and 3.0; keep one release"),
             (release("2.0", requires="Requires-Dist: trio>=0.25\nRequires-Dist: x; extra == 'test'"), "lacks trio."),
             ({name: whole[:-30]}, f"{name} is damaged"),
-            (release("0.11.0"), "needs 0.12.0 or later"),
+            (release("0.12.0"), "needs 0.13.0 or later"),
         ]
     ):
         assert message in init(f"--wheels {folder_with(str(number), contents)}", 2)

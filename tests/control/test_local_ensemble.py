@@ -199,13 +199,3 @@ def test_what_makes_no_ensemble_ends_with_code_2(
     assert program.main(["--ensemble", "3", "--data-dir", str(tmp_path), *arguments]) == 2
 
     assert complaint in capsys.readouterr().err
-
-
-def test_the_default_folder_is_not_that_of_init_unless_an_older_release_has_used_it(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.chdir(tmp_path)
-    Path("ensemble").mkdir()
-    assert local_ensemble.default_directory() == "local-ensemble"
-    Path("ensemble/1.cfg").touch()
-    assert local_ensemble.default_directory() == "ensemble"

@@ -43,7 +43,7 @@ logger.setLevel(logging.DEBUG)  # The servers have already filtered their lines 
 
 CLIENT_PORT: Final = 2181
 
-_DIRECTORY: Final = "local-ensemble"
+DIRECTORY: Final = "local-ensemble"
 _PEER_PORT: Final = 2888
 _ELECTION_PORT: Final = 3888
 _ADMIN_PORT: Final = 8080
@@ -104,15 +104,6 @@ class LocalServer(NamedTuple):
 
 
 # --- the files ------------------------------------------------------------------------------------
-
-
-def default_directory() -> str:
-    """Return the folder for a start without --data-dir.
-
-    Up to 0.6.0 it was `ensemble`, which `zkstore init` uses too. A local ensemble that is there stays in use.
-    """
-    is_old = file_status.exists(_config_path(Path("ensemble"), 1)) and not file_status.exists(Path(_DIRECTORY))
-    return "ensemble" if is_old else _DIRECTORY
 
 
 def prepare(directory: Path, count: int, first_port: int, claims: ExitStack) -> list[LocalServer]:

@@ -32,7 +32,7 @@ HOW_TO_BUILD: Final = (
     "On a machine like the hosts, run `python3 -m pip wheel -w wheels .` in a clone, and give that folder to"
     " `zkstore init --wheels`"
 )
-_OLDEST_RELEASE: Final = Version("0.12.0")  # Servers roll back only to the previous release.
+_OLDEST_RELEASE: Final = Version("0.13.0")  # Servers roll back only to the previous release.
 _PACKAGE: Final = Path(__file__).parents[1]
 _TEMPLATES: Final = "zkstore/provisioning/files/"
 # The files in a .dist-info folder that pip or uv writes when it installs a wheel. They are not copied.

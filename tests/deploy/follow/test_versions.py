@@ -171,7 +171,7 @@ def test_an_old_version_goes_late_unless_it_is_the_previous_one_or_was_changed(
 
 def test_what_a_killed_follower_has_left_does_no_harm(tmp_path: Path) -> None:
     home = tmp_path / ".live.zkstore"
-    for name in ("check", "new", "old"):
+    for name in ("check", "new"):
         (home / name / "half").mkdir(parents=True)
     (home / "link").symlink_to("nowhere")
     (home / f"1-600-{'0' * 32}.digest").touch()

@@ -200,7 +200,7 @@ def _run_local_ensemble(count: int, config_path: Path | None, flags: dict[str, s
                 name = min(unsuitable)
                 raise ConfigError(f"--{name.replace('_', '-')} is for one server, not for an ensemble")
             directory = value_parsers.directory(
-                flags.pop("data_dir", os.environ.get("ZKSTORE_DATA_DIR", local_ensemble.default_directory()))
+                flags.pop("data_dir", os.environ.get("ZKSTORE_DATA_DIR", local_ensemble.DIRECTORY))
             )
             port = plain.whole_number(1, 65535)(flags.pop("client_port", str(local_ensemble.CLIENT_PORT)))
             servers = local_ensemble.prepare(directory, count, port, claims)

@@ -282,8 +282,6 @@ class Versions:
         in_use = self.way_back(), self.current()  # In this order, a host that goes back meanwhile loses nothing.
         newest_two = versions[-2:]
         kept = {self._previous, *newest_two, *self._changed}
-        with suppress(OSError):
-            copies.delete(self._home / "old")  # Until 0.12.0, a version had this name while it was deleted.
         self._delete_strays(versions)
         for version, successor in pairwise(versions):
             if version in in_use:
