@@ -2,8 +2,6 @@
 
 This work dominates the startup time for a large tree. So as long as neighbouring znodes are similar, the helpers use
 built-in operations over hundreds of znodes at once instead of a Python loop.
-
-A *record* is a znode as bytes: the data's length, the data, the Stat, and any *extras*, such as an ACL (see `record`).
 """
 
 from collections.abc import Iterable, Sequence

@@ -7,8 +7,7 @@ one txn may change the same znode thousands of times. So while a segment is appl
   are written when the segment ends, or before the record is read.
 - The new data and Stat of a znode with long extras, until the end of a txn that has many changes.
 
-A record's *image* is its data and Stat, and its *extras*, such as the ACL, follow that. `touched` is the tree's table
-of the znodes that this segment has changed, with their previous records.
+`touched` is the tree's table of the znodes that this segment has changed, with their previous records.
 
 While an update waits, the tree has the earlier record, which is outdated but well-formed. Other threads may read it at
 any time.

@@ -4,8 +4,6 @@ The same code handles live commits and txns replayed from the log, so a client r
 
 A mirror is a client's live copy of the subtree at the path `top`. A mirror ticket is a hash that names the state of
 that copy. The client presents it when it reconnects, so that the stream can resume from there.
-
-A *record* is a znode as one bytes object. Its data and Stat end at `image_end`, and an ACL may follow.
 """
 
 from collections import deque

@@ -1,7 +1,6 @@
 """Reads a subtree from a live server as records by path, relocates it, and compares it for the planner.
 
-A record is a znode's data, Stat and ACL as bytes; see `model.record`. A server hides the password digests in an ACL
-from a client without the admin permission.
+A server hides the password digests in an ACL from a client without the admin permission.
 """
 
 from collections.abc import AsyncGenerator, Callable, Iterable, Mapping

@@ -14,8 +14,7 @@ tree is the same. If txn 920 is corrupt, recovery refuses, because stopping at 9
 `recover` only reads, so a refusal leaves every file as it was. If it had to use another image,
 `install_checkpoint` then makes that image the checkpoint. Neither removes anything from the log or the snapshots.
 
-An *image* is a whole tree on disk, and its *mark* holds its zxid, its digest and the log's CRC there. The *incoming*
-tree is an image from a leader, a backup or an import, which is about to replace the checkpoint.
+The *incoming* tree is an image from a leader, a backup or an import, which is about to replace the checkpoint.
 """
 
 from __future__ import annotations

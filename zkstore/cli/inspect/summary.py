@@ -1,7 +1,6 @@
 """`inspect summary`: an overview of the tree, its history and its files.
 
-An image is a stored tree: the checkpoint or a snapshot. A `View` is the tree at one zxid, made of an image (`base`) and
-the changes of the later txns (`overlay`).
+A `View` is the tree at one zxid, made of an image (`base`) and the changes of the later txns (`overlay`).
 """
 
 import argparse

@@ -6,9 +6,6 @@
 - the digest and the tree invariants of each tree image;
 - the CRC and the chain of all segments, and that each txn can be decoded;
 - that replaying the log leads from each image to the next, with matching digests along the way.
-
-An *image* is a whole tree at one zxid: a checkpoint, a snapshot, or a tree in a backup. Its *mark* holds that zxid, the
-tree's digest, and the log's CRC there.
 """
 
 import os

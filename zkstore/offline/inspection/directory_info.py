@@ -1,7 +1,6 @@
 """Collects the `SourceInfo` of a data directory. Each part is opened separately, so damage does not hide the rest.
 
-An *image* is a checkpoint or a snapshot. Its *mark* holds its zxid, the tree's digest, and the log's CRC there. The
-mark has `restarts_log` set if the image came from a leader, a backup or an import.
+An image's mark has `restarts_log` set if it came from a leader, a backup or an import.
 
 In the report, `Kind.MISSING` means that acknowledged writes may be lost, and `Kind.REDUNDANT` marks damage to a part
 that is not needed to prove the tree. `losses` are the errors that may have cost the log its newest txns. The journal's

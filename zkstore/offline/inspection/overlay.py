@@ -4,9 +4,6 @@
 touch, the parents of created and deleted znodes, and all quotas. The digest is updated incrementally from the image's
 digest, so the digests in the segments are verified as in recovery. Memory grows with the number of touched znodes, not
 with the size of the tree or the log.
-
-An *image* is a whole tree at one zxid: a checkpoint, a snapshot, or a tree in a backup. Its *mark* holds that zxid, the
-tree's digest, and the log's CRC there.
 """
 
 from collections.abc import Callable, Iterable, Iterator

@@ -5,8 +5,6 @@ perhaps not one that ever existed. So every known difference is listed.
 
 A value is never corrected on the evidence of the digest alone. In a large tree, flipping some undamaged bit would often
 make the digest match too.
-
-An *image* is a whole tree at one zxid: a checkpoint, a snapshot, or a tree in a backup.
 """
 
 import re

@@ -3,8 +3,7 @@
 The log is replayed in steps, and each step's changes are spilled to a temporary file. So memory holds only the znodes
 that one step touches.
 
-An *image* is a whole tree at one zxid: a checkpoint, a snapshot, or a tree in a backup. An `Overlay` holds the changes
-that one step makes to an image.
+An `Overlay` holds the changes that one step makes to an image.
 """
 
 from __future__ import annotations

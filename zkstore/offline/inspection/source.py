@@ -8,8 +8,7 @@
 Nothing is written, locked or mapped, so a server may be running on the directory. If the server overwrites data during
 a read, the reader detects that and retries.
 
-An *image* is a whole tree at one zxid: a checkpoint, a snapshot, or a tree in a backup. A `View` is an image plus the
-log's changes up to some zxid.
+A `View` is an image plus the log's changes up to some zxid.
 """
 
 from collections.abc import Callable, Collection, Iterator

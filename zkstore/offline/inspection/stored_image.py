@@ -1,7 +1,4 @@
-"""Reads checkpoints and snapshots page by page without LMDB, and provides the image of an empty tree.
-
-An *image* is a whole tree at one zxid. Its *mark* holds that zxid, the tree's digest, and the log's CRC there.
-"""
+"""Reads checkpoints and snapshots page by page without LMDB, and provides the image of an empty tree."""
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator

@@ -2,8 +2,6 @@
 
 A `View` applies every txn since an image, and holds every znode that they touch. A `TracedView` traces only the znodes
 that are asked for. It turns to the `View` if they are many, and at any sign of damage, so it gives the same results.
-
-An *image* is a whole tree at one zxid: a checkpoint, a snapshot, or a tree in a backup.
 """
 
 from bisect import bisect_left

@@ -8,8 +8,7 @@ no older image.
 Ranges of paths use two kinds of bound. A path plus a zero byte is the first key after that path. A path plus "0" is the
 first key after its descendants, because "0" is the byte after "/".
 
-An *image* is a whole tree at one zxid: a checkpoint, a snapshot, or a tree in a backup. `GUARD` holds a server's
-callback that raises if memory runs low.
+`GUARD` holds a server's callback that raises if memory runs low.
 """
 
 from bisect import bisect_left, bisect_right

@@ -6,8 +6,7 @@ ClickHouse would send to ZooKeeper, so it may be of any size. If a request may t
 
 The generators here yield the number of znodes that they have just examined, so that the job can pause.
 
-A *record* is a znode as one bytes object. Its data and Stat end at `image_end`, and an ACL may follow. `KEEPER_ZNODES`
-are the znodes that announce Keeper's features; the server computes their data.
+`KEEPER_ZNODES` are the znodes that announce Keeper's features; the server computes their data.
 """
 
 from collections.abc import Callable, Generator, Iterable

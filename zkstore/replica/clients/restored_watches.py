@@ -2,8 +2,6 @@
 
 A long request is served in slices, and has the same effect as a short one: first come the events that the client had
 missed at the time of the request, then the reply, and then the events of later txns.
-
-A *record* is a znode as one bytes object. Its data and Stat end at `image_end`, and an ACL may follow.
 """
 
 from typing import Final

@@ -5,7 +5,7 @@ request before it admits the request. The forecast also says which held request 
 nanoseconds of the compiled build.
 
 `SLICE_NS` is the length of one step of a long job. It serves as the forecast for work of unknown size, which then
-counts as long. A *record* is a znode as one bytes object: its data and Stat, followed by any ACL.
+counts as long.
 """
 
 from typing import Final
