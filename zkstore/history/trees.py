@@ -15,7 +15,7 @@ from zkstore.common.slicing import batches, sorted_in_steps
 from zkstore.errors import NoAuthError
 from zkstore.history.departures import RecentDepartures
 from zkstore.history.files import Guard, HistoryFiles
-from zkstore.history.partial_tree import ChildCreationIndex, PartialTree, base_zxid_for
+from zkstore.history.partial_tree import PartialTree, base_zxid_for
 from zkstore.history.past import PastTree
 from zkstore.history.recent_origins import RecentOrigins
 from zkstore.history.tree_at import TreeAt, zxid_of
@@ -38,8 +38,6 @@ _TIME_MS: Final = re.compile("@[0-9]{1,19}")  # milliseconds since 1970, as in "
 _PARTIAL_TREES_MAX: Final = 8
 _TRACED_BYTES_MAX: Final = 64 << 20  # The memory that the tracers of partial trees may keep.
 _RESOLVED_TIMES_MAX: Final = 8  # The number of points in time whose zxids are cached.
-_CHILDREN_IN_FILES_MAX: Final = 3_000  # How many children one query may read from files.
-_CHILDREN_IN_MEMORY_MAX: Final = 1_000_000
 
 
 class TreeInMemory:
@@ -189,7 +187,6 @@ class TreeHistory:
         self._past_names: dict[tuple[int, bytes], list[bytes]] = {}
         self._partial_trees: dict[int, PartialTree] = {}
         self._tracers: dict[int, ZnodeTracer] = {}
-        self._child_index = ChildCreationIndex(_CHILDREN_IN_FILES_MAX if today is None else _CHILDREN_IN_MEMORY_MAX)
         self._resolved: dict[str, int] = {}
 
     def without_past(self) -> TreeHistory:
@@ -240,7 +237,7 @@ class TreeHistory:
             if base_zxid is None:
                 return self._full_tree(zxid)  # Its error says which zxids are available.
             tracer = self._tracer(base_zxid)
-            self._partial_trees[zxid] = PartialTree(zxid, self.current, self._full_tree, self._child_index, tracer)
+            self._partial_trees[zxid] = PartialTree(zxid, self.current, self._full_tree, tracer)
             drop_oldest(self._partial_trees, _PARTIAL_TREES_MAX)
         return self._partial_trees[zxid]
 
