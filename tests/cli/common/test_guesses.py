@@ -115,59 +115,54 @@ def test_no_line_of_the_table_applies_a_preview_or_deletes_a_subtree() -> None:
 @pytest.mark.parametrize(
     ("typed", "meant"),
     [
-        ("user add alice", "init --client alice"),
-        ("user add alice:hunter2", "init --client alice"),
+        ("user add alice:hunter2", "init --client NAME"),
         ("set -v 0 /a new", "shell set -v 0 /a new"),
         ("delete -v 0 /a", "shell delete -v 0 /a"),
-        ("set /a stale 0", "put /PATH VALUE"),
         ("hset /a host db9", "put /PATH VALUE"),
-        ("set -a hunter2 /a 1", "put /PATH VALUE"),
         ("delete /a 3", "rm /PATH"),
-        ("kv put /a 1 --ttl 3600", "shell create -t 3600s /a 1"),
-        ("add /a x", "shell create /a x"),
-        ("-p 2182 -h zk1 del /a", "rm --server zk1:2182 /a"),
-        ("set /a 1 -s zk1:2182", "put --server zk1:2182 /a 1"),
-        ("find /app -name host", "inspect 127.0.0.1:2181 find host /app"),
-        ("add user alice", "init --client alice"),
-        ("adduser alice", "init --client alice"),
-        ("create-user alice", "init --client alice"),
-        ("grant alice /shop", "access /shop --grant x509:CN=NAME:r --like role:TEAM"),
-        ("passwd alice", "access role:TEAM --new-password alice"),
-        ("acl /shop", "access /shop"),
+        ("kv put /a 1 --ttl 3600", "shell create -t 60s /PATH VALUE"),
+        ("add /a x", "shell create /PATH VALUE"),
+        ("find /app -name host", "inspect HOST:PORT find PATTERN /"),
+        ("add user alice", "init --client NAME"),
+        ("adduser alice", "init --client NAME"),
+        ("create-user alice", "init --client NAME"),
+        ("grant alice /shop", "access /PATH --grant x509:CN=NAME:r --like role:TEAM"),
+        ("passwd alice", "access role:TEAM --new-password NAME"),
+        ("acl /shop", "access /"),
         ("replace zk3 zk4", "init --replace OLD NEW"),
         ("upgrade", "init --upgrade"),
-        ("rollback /shop", "undo /shop"),
-        ("unlock locks/job", "locks /locks/job"),
-        ("env /shop/.env", "follow /shop/.env DIR --file -- COMMAND"),
-        ("kv put shop/name 'a b'", "put /shop/name 'a b'"),
-        ("kv put shop/conf @conf.json", "put /shop/conf --file conf.json"),
-        ("kv get -recurse shop/", "tree /shop --data"),
-        ("kv history /shop", "history /shop"),
-        ("set shop/threads=4", "put /shop/threads 4"),
-        ("set name value NX", "shell create /name value"),
-        ("config get /shop/threads", "get /shop/threads"),
+        ("rollback /shop", "undo /PATH"),
+        ("unlock locks/job", "locks /"),
+        ("env /shop/.env", "follow /PATH DIR --file -- COMMAND"),
+        ("kv put shop/name 'a b'", "put /PATH VALUE"),
+        ("kv put shop/conf @conf.json", "put /PATH --file FILE"),
+        ("kv get -recurse shop/", "tree / --data"),
+        ("kv history /shop", "history /PATH"),
+        ("set shop/threads=4", "put /PATH VALUE"),
+        ("set name value NX", "shell create /PATH VALUE"),
+        ("config get /shop/threads", "get /PATH"),
         ("config set log-level debug", "serve --help-all"),
-        ("del /shop --prefix", "rm -r /shop"),
-        ("rm -f /shop/a", "rm /shop/a"),
-        ("access add-user bob", "init --client bob"),
-        ("watch /shop -- nginx -s reload", "follow /shop DIR -- nginx -s reload"),
+        ("del /shop --prefix", "rm -r /PATH"),
+        ("rm -f /shop/a", "rm /PATH"),
+        ("access add-user bob", "init --client NAME"),
+        ("watch /shop -- nginx -s reload", "follow /PATH DIR -- COMMAND"),
         ("member list -w json", "status"),
         ("list members", "status"),
-        ("alter user bob", "digest bob"),
+        ("alter user bob", "digest NAME"),
         ("cluster upgrade", "init --upgrade"),
-        ("snapshot diff a.db b.db", "diff FILE 127.0.0.1:2181 --data"),
+        ("snapshot diff a.db b.db", "diff FILE HOST:PORT --data"),
         ("sys health", "status"),
-        ("set-data /a 1", "put /a 1"),
+        ("set-data /a 1", "put /PATH VALUE"),
         ("list-locks", "locks /"),
-        ("who-holds /locks/a", "locks /locks/a"),
-        ("reset --hard /shop", "undo /shop"),
-        ("snapshot save a.db", "backup a.db"),
-        ("snapshot restore a.db", "restore a.db NEWDIR"),
+        ("who-holds /locks/a", "locks /"),
+        ("reset --hard /shop", "undo /PATH"),
+        ("snapshot save a.db", "backup FILE"),
+        ("snapshot restore a.db", "restore FILE NEWDIR"),
         ("stat /a", "shell stat /a"),
         ("help stat", "shell stat --help"),
         ("--server 127.0.0.1:1 status --json", "status --server 127.0.0.1:1 --json"),
         ("-v", "--version"),
-        ("-h 127.0.0.1 -p 1 ping", "status --server 127.0.0.1:1"),
+        ("-h 127.0.0.1 -p 1 ping", "status --server HOST:PORT"),
         ("frobnicate", "manual frobnicate"),
         # Slips of the keyboard
         ("sevre --host 127.0.0.1", "serve --host 127.0.0.1"),
@@ -175,28 +170,28 @@ def test_no_line_of_the_table_applies_a_preview_or_deletes_a_subtree() -> None:
         ("pussh config /shop", "push config /shop"),
         ("getAlc /shop", "shell getAcl /shop"),
         ("reste data", "reset --help"),
-        ("rollbak /shop", "undo /shop"),
+        ("rollbak /shop", "undo /PATH"),
         # Commands that exist, but not for this task
-        ("get shop --prefix", "tree /shop --data"),
-        ("get /shop -w json", "get /shop --json"),
+        ("get shop --prefix", "tree / --data"),
+        ("get /shop -w json", "get /PATH --json"),
         ("get pods", "status"),
-        ("put /shop -f conf.json", "put /shop --file conf.json"),
+        ("put /shop -f conf.json", "put /PATH --file FILE"),
         ("lock list", "locks /"),
         ("backup list", "inspect DIR snapshots"),
-        ("backup verify a.zkb", "verify a.zkb"),
-        ("shell blame /shop", "history --server localhost:2181 /shop"),
-        ("shell --server 127.0.0.1:1/app blame /a", "history --server 127.0.0.1:1 /app/a"),
-        ("shell --server 127.0.0.1:1/app history /a", "history --server 127.0.0.1:1 /app/a"),
-        ("restore /shop", "undo /shop"),
-        ("restore /shop", "restore FILE --subtree /shop --to 127.0.0.1:2181 --dry-run"),
-        ("export /shop", "tree /shop --data --json"),
-        ("export /shop shop.json", "tree /shop --data --json"),
+        ("backup verify a.zkb", "verify SOURCE"),
+        ("shell blame /shop", "history --server HOST:PORT /PATH"),
+        ("shell --server 127.0.0.1:1/app blame /a", "history --server HOST:PORT /PATH"),
+        ("shell --server 127.0.0.1:1/app history /a", "history --server HOST:PORT /PATH"),
+        ("restore /shop", "undo /PATH"),
+        ("restore /shop", "restore FILE --subtree /PATH --to HOST:PORT --dry-run"),
+        ("export /shop", "tree / --data --json"),
+        ("export /shop shop.json", "tree / --data --json"),
         ("inspect search a.zkb postgres", "inspect a.zkb grep postgres"),
         ("inspect a.zkb histroy /shop", "inspect a.zkb history /shop"),
         ("inspect a.zkb /shop", "inspect a.zkb get /shop"),
     ],
 )
-def test_a_guess_leads_to_a_command_with_the_users_own_words(lines: Lines, typed: str, meant: str) -> None:
+def test_a_guess_leads_to_the_command_for_its_task(lines: Lines, typed: str, meant: str) -> None:
     assert meant in lines(typed)
 
 
@@ -205,36 +200,29 @@ def test_every_hint_of_inspect_is_a_valid_command(lines: Lines, word: str) -> No
     assert all("a.zkb" in line for line in lines(f"inspect a.zkb {word}"))
 
 
-@pytest.mark.parametrize("option", ["--endpoints 127.0.0.1:1", "-http-addr=127.0.0.1:1", "--server 127.0.0.1:1"])
-def test_a_line_acts_on_the_server_that_the_guess_has_named(lines: Lines, option: str) -> None:
-    assert lines(f"del /a {option}")[0] == "rm --server 127.0.0.1:1 /a"
-    assert lines(f"du /a {option}")[0] == "inspect 127.0.0.1:1 du /a"
+@pytest.mark.parametrize(
+    "option", ["--endpoints zk1", "-http-addr=zk1:1", "--server zk1:1/app", "-p 2182", "-s zk1:1", "--profile prod"]
+)
+def test_no_line_acts_on_the_default_server_if_the_guess_has_named_another(lines: Lines, option: str) -> None:
+    assert lines(f"del /a {option}")[0] == "rm --server HOST:PORT /PATH"
+    assert lines(f"{option} defrag") == ["scrub --server HOST:PORT --compact"]
+    assert lines(f"du /a {option}")[0] == "inspect HOST:PORT du /"
 
 
-def test_a_chroot_moves_into_the_path_of_a_command_that_takes_none(lines: Lines) -> None:
-    assert lines("del /a --server 127.0.0.1:1/app")[0] == "rm --server 127.0.0.1:1/app /a"
-    assert lines("du /a --server 127.0.0.1:1/app")[0] == "inspect 127.0.0.1:1 du /app/a"
-    assert lines("du --server 127.0.0.1:1/app")[0] == "inspect 127.0.0.1:1 du /app"
-
-
-def test_the_shells_hint_keeps_its_login_but_no_password(capsys: pytest.CaptureFixture[str]) -> None:
-    assert exit_code(["shell", "--server", "127.0.0.1:1", "--auth", "digest:me:secret", "blame", "/a"]) == 2
-    assert commands_in(capsys.readouterr().err) == ["history --server 127.0.0.1:1 --auth ... /a"]
+def test_a_respelled_line_keeps_its_server(lines: Lines) -> None:
+    assert lines("stat /a --server 127.0.0.1:1") == ["shell --server 127.0.0.1:1 stat /a"]
 
 
 def test_a_path_in_a_local_folder_is_not_taken_for_a_znode(tmp_path: Path) -> None:
     assert guesses.for_wrong_usage(["restore", str(tmp_path / "missing.zkb")]) == ""
 
 
-def test_a_line_with_an_address_follows_the_environment(lines: Lines, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("ZKSTORE_SERVER", "127.0.0.1:1")
-    assert lines("du")[0] == "inspect 127.0.0.1:1 du /"
-
-
 @pytest.mark.parametrize(
     "typed",
     [
         "del /a --user me:secret",
+        "hisotry /a --user me:secret",
+        "hisotry /a -token=secret",
         "--auth=digest:me:secret status",
         "bakup a --auth digest:me:secret",
         "inspcet a --auth digest:me:secret",
@@ -243,16 +231,7 @@ def test_a_line_with_an_address_follows_the_environment(lines: Lines, monkeypatc
 )
 def test_a_hint_has_no_password(typed: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(typed.split()) == 2
-    message = capsys.readouterr().err
-    assert "secret" not in message
-    assert "..." in message
-
-
-def test_the_users_text_stays_one_word(lines: Lines) -> None:
-    value = "$(date); {server} | zkstore x"
-    message = guesses.for_task(["set", "/a", value])
-    assert shlex.split(commands_in(message)[0]) == ["put", "/a", value]
-    assert lines("set /a 'one\n  zkstore reset data'") == ["put /a VALUE"]
+    assert "secret" not in capsys.readouterr().err
 
 
 def test_a_hint_names_the_options_that_it_drops() -> None:

@@ -322,7 +322,7 @@ async def test_history_with_a_path_says_where_the_history_of_a_znode_is(
     shell: LiveShell, capsys: pytest.CaptureFixture[str]
 ) -> None:
     await execute(shell, ["history", "/app"])
-    assert f"  zkstore history --server {shell.servers} /app\n" in capsys.readouterr().err
+    assert "  zkstore history --server HOST:PORT /PATH\n" in capsys.readouterr().err
 
 
 @pytest.mark.trio

@@ -151,8 +151,8 @@ def test_a_value_never_names_a_server_or_a_file(run, command, value):
     ("line", "way"),
     [
         ("shell del /a", "did you mean delete?"),
-        ("del /a", "zkstore rm /a"),
-        ("shell cp /a /b", "/b --file -"),
+        ("del /a", "zkstore rm /PATH"),
+        ("shell cp /a /b", "/TO --file -"),
         ("shell multi", "zkstore push"),
         ("shell edit /a", "--file FILE"),
         ("shell get /a --server", "expected one argument"),

@@ -167,11 +167,8 @@ def _find_command(shell: Shell, words: list[str]) -> Command:
 
 
 def _hint(shell: Shell, words: list[str]) -> str:
-    """Return zkstore's commands for the task that `words` name, with this shell's servers and login; or ""."""
-    login = guesses.login_in(shell.settings.typed)
-    if shell.added_logins:
-        login += ["--auth", "..."]
-    hint = guesses.for_task(["--server", shell.servers, *login, *words])
+    """Return zkstore's commands for the task that `words` name, or ""."""
+    hint = guesses.for_task(["--server", shell.servers, *words])
     return hint and f"These lines are for your system's shell.\n{hint}"
 
 

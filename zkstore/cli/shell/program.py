@@ -40,7 +40,6 @@ def main(arguments: list[str]) -> int:
     parser = _parser()
     arguments = _with_options_first(parser, arguments)
     options = parser.parse(arguments)
-    options.typed = arguments[: len(arguments) - len(options.command)]
     if options.command[:1] == ["--"]:  # argparse keeps the end-of-options marker in a REMAINDER argument.
         del options.command[0]
     if options.auth.has_read_input and not options.command:
@@ -84,7 +83,6 @@ def run(options: argparse.Namespace) -> int:
         auth=identities_of(options),
         tls=tls,
         input_use=_input_use(options),
-        typed=options.typed,
     )
 
     status = 1
@@ -119,7 +117,6 @@ def _run(settings: Settings, command: list[str]) -> int:
 def add_arguments(parser: Parser, is_online: Callable[[argparse.Namespace], bool] = lambda _: True) -> None:
     """Add the options that apply to all of the shell's commands."""
     add_server_arguments(parser, is_online)
-    parser.set_defaults(typed=())
     parser.add_flag("--read-only", text="accept a read-only server that has no quorum")
     parser.add_argument(
         "-waitforconnection",

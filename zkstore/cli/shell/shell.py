@@ -28,7 +28,6 @@ class Settings:
 
     Attributes:
         input_use: what standard input carries, if it is not free for data.
-        typed: these options as they were typed, so that a hint can repeat the login.
         file_content: what came of reading a single command's --file before it connected, if that was done.
     """
 
@@ -43,7 +42,6 @@ class Settings:
         auth: Sequence[tuple[str, bytes]] = (),
         tls: ssl.SSLContext | None = None,
         input_use: str = "",
-        typed: Sequence[str] = (),
     ) -> None:
         self.servers = servers
         self.timeout_ms = timeout_ms
@@ -53,7 +51,6 @@ class Settings:
         self.auth = auth
         self.tls = tls
         self.input_use = input_use
-        self.typed = typed
         self.file_content: bytes | ClientError | None = None
 
 
