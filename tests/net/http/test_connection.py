@@ -98,6 +98,7 @@ async def test_continue_is_sent_once_the_body_is_wanted(dial: Dial) -> None:
     assert await client.stream.receive_some() == b"HTTP/1.1 100 \r\n\r\n"
     assert (await client.ask(b"hello")).startswith(b"HTTP/1.1 200 ")
     assert (await dial(echo, 5).ask(head % 6)).startswith(b"HTTP/1.1 413 ")
+    assert (await dial(echo, 5).ask(head % 0)).startswith(b"HTTP/1.1 100 \r\n\r\nHTTP/1.1 200 ")
 
 
 # --- streamed responses ---------------------------------------------------------------------------

@@ -188,3 +188,12 @@ def test_a_damaged_request_is_refused_or_means_what_it_means_to_h11(seed: int) -
 )
 def test_an_ambiguous_or_endless_request_is_refused(data: bytes, status: int) -> None:
     assert ours([data]) == ours(bytes([byte]) for byte in data) == ([], status)
+
+
+@pytest.mark.parametrize("trailer", [b"", b"X: y\r\n"])
+@pytest.mark.parametrize("parts", [1, 2])
+def test_a_chunked_body_of_any_size_leaves_the_next_request_whole(trailer: bytes, parts: int) -> None:
+    for size in range(parts * HEAD_BYTES - 30, parts * HEAD_BYTES + 5):  # The body is parsed in such parts.
+        data = CHUNKED + b"%x\r\n%b\r\n0\r\n%b\r\n" % (size, b"x" * size, trailer) + GET + b"\r\n"
+        found, status = ours([data])
+        assert ([(each.method, len(each.body)) for each in found], status) == ([("PUT", size), ("GET", 0)], None)
