@@ -159,16 +159,39 @@ def stays_s(host, value):
     ]
 
 
-@pytest.mark.parametrize(("bad", "waits_on", "tries"), [({"bad"}, "good", "bad"), ({"bad", "good"}, "bad", "good")])
-def test_the_waits_double_up_to_a_quarter_of_an_hour(bad, waits_on, tries):
+@pytest.mark.parametrize(
+    ("bad", "waits_on", "first_s", "tries", "tries_s"),
+    [
+        ({"bad"}, "good", [10, 20, 40, 80, 160, 320], "bad", [4, 4, 4, 5, 9, 17, 24, 24]),
+        ({"bad", "good"}, "bad", [90, 180, 360], "good", [4] * 8),
+    ],
+)
+def test_the_waits_double_up_to_a_quarter_of_an_hour(bad, waits_on, first_s, tries, tries_s):
     host = Host()
     host.bad = bad
     host.write("bad", seconds=10_000)
     waits_s = stays_s(host, waits_on)[1:]
-    for wait_s, least_s in zip(waits_s, [10, 20, 40, 80, 160, 320] + [450] * len(waits_s), strict=False):
+    for wait_s, least_s in zip(waits_s, first_s + [450] * len(waits_s), strict=False):
         assert least_s <= wait_s <= 2 * least_s + 2
     assert len(waits_s) > 10
-    assert max(stays_s(host, tries)[1:]) == 4
+    assert stays_s(host, tries)[tries == "good" :][:8] == tries_s
+
+
+@pytest.mark.parametrize("start_s", [10, 45, 85])
+def test_a_good_edit_restarts_a_slow_service_only_three_times(start_s):
+    host = Host()
+    host.wait(start_s)
+    host.start_s = start_s
+    assert host.write("better", seconds=1000) == ["better", "good", "better"]
+
+
+def test_an_edit_that_slows_the_start_passes_in_the_end():
+    host = Host()
+    host.write("better", seconds=0)
+    for _ in range(2000):
+        host.start_s = 20 if host.probation.fallback is None else 0
+        host.wait(1)
+    assert host.probation.good == host.path
 
 
 def test_hosts_do_not_try_an_edit_again_in_step():
@@ -186,7 +209,7 @@ def test_a_short_outage_never_leaves_a_host_on_a_bad_edit_for_long():
         host.wait(8)
         host.bad.remove("good")
         host.wait(100)
-    assert 10 <= max(stays_s(host, "bad")) <= 22
+    assert 10 <= max(stays_s(host, "bad")) <= 24
 
 
 def test_blips_on_the_good_files_do_not_put_off_the_next_try():
