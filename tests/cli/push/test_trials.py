@@ -1,6 +1,7 @@
 """A push's trial on real followers, with logins and in a chroot, against zkstore and Apache."""
 
 import json
+import shutil
 import signal
 import sys
 
@@ -95,6 +96,21 @@ def test_a_push_of_the_stored_files_reaches_the_hosts_that_went_back_from_them(f
 def test_a_waiting_push_names_the_label_of_the_earlier_one(fleet):
     fleet.push({"site.conf": "v2"}, "--wait", "1", "--label", "two").says("waiting, because")
     fleet.push({"site.conf": "v3"}, folder="other").says("/shop/app (two)")
+
+
+@with_nginx
+@pytest.mark.parametrize("options", [(), ("--at-once",)])
+def test_a_push_does_not_force_an_edit_that_is_not_its_own_on_the_hosts(fleet, options):
+    followers = fleet.follow(2, then="! test -e live/extra")
+    fleet.admin.create("/shop/app/extra", acl=SHOP_ACL)
+    wait_until(lambda: all("went back" in each.problem for each in fleet.reports()))
+    written = fleet.admin.exists("/shop/app/site.conf").mzxid
+    shutil.copytree(fleet.home / "config", fleet.home / "both/app")
+    write(fleet.home / "both/api", {"port": b"80"})
+    fleet.zkstore("push", "both", "/shop", "--apply", *options).says("pushed to /shop")
+    fleet.push({"site.conf": "v1"}, "--at-once").ends(0)
+    assert fleet.admin.exists("/shop/app/site.conf").mzxid == written
+    all_serve(followers, "v1")
 
 
 def test_a_push_says_that_it_removes_a_group_and_the_next_that_it_had_no_trial(fleet):

@@ -105,10 +105,13 @@ async def has_hosts(client: Client, fleet: Fleet) -> bool:
 
 
 async def with_repeats(client: Client, push: Push, prepared: Prepared) -> Push:
-    """Return a push that changes a file of each host that went back, if only by writing its present value again.
+    """If a push changes nothing, let it write one file of each host that went back again, with its present value.
 
-    So these hosts try the stored files in a trial, and need not sit out their wait.
+    So these hosts try the stored files, and need not sit out their wait. This needs a trial: the files may hold
+    somebody's bad edit, which the write would make final.
     """
+    if push_sender.changes_of(push, prepared):
+        return push
     chroot, paths = internals.chroot_of(client), set[str]()
     for group in {each.group.encode() for each in push_sender.covered_fleets(push, prepared)}:
         if chroot.contains(group):
@@ -116,13 +119,12 @@ async def with_repeats(client: Client, push: Push, prepared: Prepared) -> Push:
                 async with report_reading.watch_group(client, chroot.to_user(group)) as live:
                     back = (each for each in live.targets.values() if each.problem.startswith(WENT_BACK))
                     paths |= {chroot.to_user(each.path.encode()) for each in back}
-    changed, stored = push_sender.changes_of(push, prepared), prepared.tree.znodes
-    repeated = set()
+    stored, repeated = prepared.tree.znodes, set()
     for top in paths:
         equal = [
             path for path, old in stored.items() if is_within(path, top) and push.wanted.get(path) == (old.data or b"")
         ]
-        if equal and not any(is_within(path, top) for path in changed):
+        if equal:
             repeated.add(max(equal, key=lambda path: stored[path].stat.mzxid))
     return push._replace(choices=push.choices._replace(repeated=repeated))
 
