@@ -108,14 +108,13 @@ def test_each_block_of_the_readme_works_when_it_is_pasted_whole(shell: str, tmp_
     text = README.read_text()
     install, _, *blocks, _ = re.findall(r"(?ms)^```sh\n(.*?)^```", text)  # The tests, and `observe`, need more.
     serve = f"{install.rpartition('&& ')[2].strip()} > demo.log 2>&1 &\n.venv/bin/zkstore status --wait 2m\n"
-    blocks[0] += re.findall(r"`([^`]+)` previews how to revert", text)[0] + "\n"
     stop = re.findall(r"`([^`]+)` stops the servers", text)[0]
     stopped = "for n in 1 2 3; do flock local-ensemble/$n/lock true; done"
     shown = documented.paste(shell, [serve, *blocks, f"{stop}\n{stopped}\n"], tmp_path)
-    deploys = r"(?s)no file was written.*1 host went back.*applied by 2 followers.*current +v2.*/shop/threads"
-    assert re.search(deploys, shown[1]), shown[1]
-    assert re.search(_PROOF, shown[2])
-    assert "serves clients" not in shown[2], "the servers' logs go to files"
+    for stated, output in zip(re.findall(r"(?ms)^```text excerpt\n(.*?)^```", text), shown[1:3], strict=True):
+        assert documented.matches(stated, output, is_excerpt=True), output
+    assert re.search(_PROOF, shown[3])
+    assert "serves clients" not in shown[3], "the servers' logs go to files"
 
 
 @pytest.mark.heavy

@@ -139,6 +139,7 @@ async def test_a_new_znode_gets_its_parents_acl_or_the_tool_asks(tool, kind, has
 def test_the_readmes_commands_work_with_a_login_and_a_strict_umask(tmp_path, monkeypatch):
     text = re.sub("(?s)## (Kill the leader|If you run).*?(?=\n## )", "", (CHECKOUT / "README.md").read_text())
     monkeypatch.setenv("ZKSTORE_AUTH", f"digest:{LOGIN}")
+    monkeypatch.setenv("ZKSTORE_HISTORY_ENABLED", "true")  # A password without a role may not undo otherwise.
     umask = os.umask(0o077)
     try:
         documented.run(text, tmp_path)
