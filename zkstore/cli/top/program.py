@@ -31,6 +31,19 @@ columns:
   WATCH   watches that are held
   MOSTLY  the path or the operation that takes most of the row's time
 
+fields of --json:
+  total     the load: work_ms, requests, bytes and events per second, and watches
+  clients   each one's load, server, session, host (IP address), address (with port),
+            identity, main operation and path, is_delayed (by a rate limit), and kind:
+            session, short (an address's brief connections) or others (the least active)
+  standout  the client that is far busier than the others, if there is one
+  paths     each group's load, pattern (* where its paths differ), and its main path,
+            operation and client
+  minutes   each minute's load, time_ms (Unix time) and busiest client
+  slow      each request's server, client (as in clients), time_ms, operation, path,
+            bytes, duration_ms and main cause; turn_ms, disk_ms, quorum_ms and
+            socket_ms divide the duration among the causes
+
 keys:
 {KEYS}
 exit codes:
