@@ -45,7 +45,9 @@ MEANINGS: Final = {
     "observers": "the observers that are in sync with this server",
     "refuse": "makes all servers refuse client connections from an address; example body:"
     ' `{"target": "10.0.0.7", "duration_s": 600}`',
-    "rebalance": "is used by `zkstore rebalance`, which spreads the clients evenly over the servers",
+    "rebalance": "is used by `zkstore rebalance`, which spreads the clients evenly over the servers. With"
+    ' `{"server_id": 2, "share": 40, "close_max": 5}`, server 2 refuses new clients for up to 10 s while it has 40 or'
+    " more, and closes up to 5 connections beyond those 40",
     "restore": "replaces the tree with the snapshot that you send as the request's body; clients keep their sessions",
     "ruok": "a health check: status 503 while the server is loading its data, and 200 afterwards",
     "scrub": "starts to check and repair all data files, and returns the scrub's `number`. The scrub is over when the"
