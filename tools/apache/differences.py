@@ -59,6 +59,7 @@ DIFFERENCES: Final = {
         "part of a multi. In a multi, Apache's server returns only the path.",
         "Apache ZooKeeper 3.8.2 and 3.9 do the same, and clients that ask for the Stat expect it.",
         is_in_3_9=True,
+        is_rare=True,
     ),
     "odd paths": KnownDifference(
         "Some replies contain the path that the client sent in its request. zkstore returns that path unchanged, even "
@@ -78,6 +79,7 @@ DIFFERENCES: Final = {
         "watch. In Apache's server, the kind that was set last replaces the others.",
         "Apache ZooKeeper 3.9 does the same.",
         is_in_3_9=True,
+        is_rare=True,
     ),
     "closed opcodes": KnownDifference(
         "The requests deleteContainer and createSession are meant for the servers' own use, and the request `check` is "
@@ -122,6 +124,7 @@ DIFFERENCES: Final = {
         "once. Apache's server removes persistent watches too.",
         "Apache ZooKeeper 3.9 does the same.",
         is_in_3_9=True,
+        is_rare=True,
     ),
     "failed bodies": KnownDifference(
         "The reply to a failed request ends after its error code. If a multiRead (several reads in one request) fails, "
@@ -203,6 +206,7 @@ DIFFERENCES: Final = {
         "An ACL may name IPv6 addresses.",
         "Apache ZooKeeper 3.9.4 allows them too.",
         is_in_3_9=True,
+        is_rare=True,
     ),
     "logins without a user": KnownDifference(
         "A digest login has the form `user:password`, but a client may send only one word, such as `secret`. If an ACL "
@@ -228,6 +232,7 @@ DIFFERENCES: Final = {
         "An ACL of more than 1,024 entries is refused with InvalidACL. Apache's server has no limit.",
         "Long ACLs are costly: each znode stores its own copy of its ACL, and that copy is rewritten whenever the "
         "znode changes.",
+        is_rare=True,
     ),
     "declined sasl": KnownDifference(
         "A server that has no SASL users declines a client's SASL login. If the client then continues that login, "
@@ -245,6 +250,7 @@ DIFFERENCES: Final = {
         "progress.",
         "If the reply to a ping is late, the client assumes that the server is dead. That should not happen merely "
         "because a write is waiting for a slow disk.",
+        is_rare=True,
     ),
 }
 
@@ -385,6 +391,7 @@ CONFIGURATION: Final = (
     KnownDifference(
         "TLS 1.2 and 1.3 are both accepted by default. Some of Apache's releases accept only one of them.",
         "Both versions are secure. To allow only one, set ssl.enabledProtocols.",
+        is_rare=True,
     ),
     KnownDifference(
         "If the port for Prometheus metrics uses HTTPS but has no trust store (a file of trusted certificates), the "
