@@ -2,7 +2,7 @@
 
 from typing import Final
 
-VERSION: Final = "0.13.0"
+VERSION: Final = "0.14.0"
 
 # Tools parse `MAJOR.MINOR.MICRO-<build>, built on <date>` from srvr, stat, mntr and envi, and use the number to decide
 # which features are available. So the number is the protocol level, and the suffix identifies zkstore. The date has the

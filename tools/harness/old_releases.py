@@ -29,6 +29,7 @@ RELEASES: Final = (
     "034d9c09",
     "3ff02fdb",
     "62caa91b",
+    "9c6063c6",
 )
 """The released commits, oldest first."""
 _EXTENSION_PACKAGES: Final = ("native", "quick")
