@@ -209,6 +209,10 @@ def test_no_line_acts_on_the_default_server_if_the_guess_has_named_another(lines
     assert lines(f"du /a {option}")[0] == "inspect HOST:PORT du /"
 
 
+def test_a_server_among_the_arguments_counts_too(lines: Lines) -> None:
+    assert lines("del zk1:2181 /a")[0] == "rm --server HOST:PORT /PATH"
+
+
 def test_a_respelled_line_keeps_its_server(lines: Lines) -> None:
     assert lines("stat /a --server 127.0.0.1:1") == ["shell --server 127.0.0.1:1 stat /a"]
 

@@ -39,6 +39,11 @@ def test_only_the_writes_of_that_login_are_listed_in_all_its_sessions(server, ca
     assert written(capsys, *source, "log", "--login", "sasl:ann") == []
 
 
+def test_a_mistyped_login_does_not_read_as_no_changes(server, capsys):
+    assert main(["inspect", str(server.data_dir), "log", "--login", "digest:Ann"]) == 0
+    assert "no txns of exactly this login" in "".join(capsys.readouterr())
+
+
 def test_it_shows_nothing_that_the_caller_could_not_see_without_it(server, capsys):
     for words in ([], ["--login", "digest:ann"]):
         assert main(["inspect", server.address, "log", "--auth", "digest:anna:pw", *words]) == 1

@@ -268,7 +268,7 @@ def _where_to_look(name: str, commands: Mapping[str, str]) -> str:
 
 
 def _with_server(hint: str, guess: _Guess) -> str:
-    if not guess.connection:
+    if not (guess.connection or any(re.fullmatch(_ADDRESS, word) for word in guess.words)):
         return hint
     hint = re.sub(
         _COMMAND, lambda found: found[0] + ("" if found["command"] in _WITHOUT_SERVER else " --server HOST:PORT"), hint

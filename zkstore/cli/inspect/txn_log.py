@@ -118,7 +118,8 @@ def run(context: Context) -> int:
         else:
             screen.line(lines.text(zxid, txn, origin, logged))
     if not count and not screen.is_json:
-        screen.note("no txns" if source.info.first_time_ms is not None else NO_LOG)
+        of_login = "" if options.login is None else " of exactly this login; without --login, each txn shows its own"
+        screen.note(f"no txns{of_login}" if source.info.first_time_ms is not None else NO_LOG)
     return 0
 
 
