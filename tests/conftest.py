@@ -78,13 +78,15 @@ def pytest_collection() -> Generator[None, object, object]:
 
 @pytest.fixture(autouse=True)
 def _process_as_it_was() -> Iterator[None]:
-    """Restore the SIGTERM handler, the logging setup and the known hosts, which commands in this process change."""
+    """Restore the signal handlers, the logging setup and the known hosts, which commands in this process change."""
     root, client_log = logging.getLogger(), logging.getLogger("zkstore.client")
-    handlers, level, on_sigterm = list(root.handlers), root.level, signal.getsignal(signal.SIGTERM)
+    handlers, level = list(root.handlers), root.level
+    on_signals = {number: signal.getsignal(number) for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)}
     client_level = client_log.level  # Commands in several threads at once may restore each other's level.
     yield
     client_log.setLevel(client_level)
-    signal.signal(signal.SIGTERM, on_sigterm)
+    for number, handler in on_signals.items():
+        signal.signal(number, handler)
     root.handlers[:] = handlers
     root.setLevel(level)
     RESOLVER.hosts = HostCache()
