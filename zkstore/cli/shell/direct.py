@@ -37,7 +37,7 @@ def _parser(command: Command) -> Parser:
     description = f"{page.summary[0].upper()}{page.summary[1:]}."
     epilog = f"{page.details}\n\nexample:\n  zkstore {page.example}".lstrip()
     parser = Parser(command.name, description, epilog=epilog, usage=f"{command.usage} [options]")
-    program.add_arguments(parser)
+    program.add_arguments(parser, taken=command.flags)
     return parser
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import argparse
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 
 from zkstore.cli.common import server_options, terminal
 from zkstore.cli.common.parsing import Parser
@@ -114,10 +114,13 @@ def _run(settings: Settings, command: list[str]) -> int:
     return status
 
 
-def add_arguments(parser: Parser, is_online: Callable[[argparse.Namespace], bool] = lambda _: True) -> None:
-    """Add the options that apply to all of the shell's commands."""
+def add_arguments(
+    parser: Parser, is_online: Callable[[argparse.Namespace], bool] = lambda _: True, taken: Collection[str] = ()
+) -> None:
+    """Add the options that apply to all of the shell's commands. `taken` are the flags of the command itself."""
     add_server_arguments(parser, is_online)
-    parser.add_flag("--read-only", text="accept a read-only server that has no quorum")
+    names = [name for name in ("-r", "--read-only") if name not in taken]
+    parser.add_argument(*names, action="store_true", help="accept a read-only server that has no quorum")
     parser.add_argument(
         "-waitforconnection",
         "--wait",
@@ -138,7 +141,6 @@ def _parser() -> Parser:
         usage="[options] [COMMAND ARGUMENTS...]",
     )
     add_arguments(parser, lambda options: options.command[:1] != ["help"])
-    parser.add_argument("-r", dest="read_only", action="store_true", help="--read-only, as in zkCli.sh")
     parser.add_argument(
         "command",
         metavar="COMMAND ARGUMENTS",
