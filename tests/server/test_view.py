@@ -142,7 +142,7 @@ def view_of(ensemble: Ensemble, server_id: int) -> ServerView:
     host = ensemble[server_id]
     told = EnsembleConfig(server_id, host.member.members)
     elsewhere: Any = SimpleNamespace(duration_ms=None)
-    port: Any = SimpleNamespace(clients={}, traffic=None)
+    port: Any = SimpleNamespace(clients={}, inner=SimpleNamespace(by_connection={}), traffic=None)
     return ServerView(Config(ensemble=told), host.member, elsewhere, port, elsewhere, elsewhere, RoleMetrics(0))
 
 

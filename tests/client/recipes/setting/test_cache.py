@@ -341,4 +341,4 @@ def test_a_value_is_synced_before_it_gets_the_name_and_the_folder_afterwards(fil
 
 def test_a_program_that_waits_for_a_server_learns_how_to_start_without_one() -> None:
     with pytest.raises(ConnectionLossError, match="connect with wait=False"):
-        connect_blocking(CLOSED, connect_timeout_ms=1).__enter__()
+        connect_blocking("127.0.0.1:1", connect_timeout_ms=1).__enter__()
