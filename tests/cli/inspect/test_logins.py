@@ -46,7 +46,7 @@ def test_a_mistyped_login_does_not_read_as_no_changes(server, capsys):
 
 def test_it_shows_nothing_that_the_caller_could_not_see_without_it(server, capsys):
     for words in ([], ["--login", "digest:ann"]):
-        assert main(["inspect", server.address, "log", "--auth", "digest:anna:pw", *words]) == 1
+        assert main(["inspect", server.address, "log", "--auth", "digest:bob:pw", *words]) == 1
         assert "secret" not in "".join(capsys.readouterr())
 
 
