@@ -22,6 +22,12 @@ _INTERNAL: Final = "Internal:"
 """A docstring with this prefix marks an internal method, which the reference omits."""
 _MARKUP: Final = re.compile(r"`[^`]*`|\[[^]]+\]\([\w-]+\.md|([*<\[])")
 _TWIN_SUMMARY: Final = re.compile(r"^An? `\w+` for threads(: `[^`]*`)?\.")
+_RECURRING: Final = (
+    "acl: Sequence[Acl] | None = None",
+    "timeout_ms: float | None = None",
+    "watch: EventReceiver | None = None",
+)
+"""Many methods have these parameters, so the page gives their types once."""
 
 _NAMES_BY_PARAGRAPHS: Final = {
     1: """
@@ -36,12 +42,13 @@ _NAMES_BY_PARAGRAPHS: Final = {
         SessionLease.is_over SessionLease.on_end SessionLease.relied_on Slice WatchEvent WatchKind Znode
         BarrierBrokenError InvalidSettingError LockLostError LockTimeoutError Chroot.child Ensemble.lead Proxy.check
         Proxy.crash_at Proxy.expire Proxy.lose_reply Proxy.lose_request Proxy.wait_until_healed Server.run
-        Server.sessions Server.shun Server.start Request
+        Server.sessions Server.shun Server.start Request Client.failure Lock.release
     """,
     2: """
         Change Changes Client.children_of Client.children_with_data Client.discover Client.ensure_path Client.group
         Client.queue Client.read_lock Client.semaphore Client.states Client.write_lock Held.transaction MemberChange
         Mirror.snapshots MirrorSnapshot SessionLease SessionState BlockingClient.close Proxy.inject Server.freeze
+        BlockingPartitioner.run
     """,
     3: """
         Client.reconfigure Client.register Counter.add Election.run Group.join History LiveSetting.update Mirror.changes
@@ -74,7 +81,7 @@ def reference() -> str:
     blocking = [each for each in classes if each.__name__.startswith("Blocking")]
     others = [each for each in classes if each not in errors + blocking]
     others.sort(key=lambda each: each is not zkstore.client.Client)
-    parts = []
+    parts = [f"Signatures omit the types of these frequent arguments: {_listed(list(_RECURRING))}."]
     for name, value in public.items():
         if inspect.isfunction(value):
             parts += [f"## {name}", _signature(name, value), *_shown(name, value.__doc__)]
@@ -171,9 +178,21 @@ def _member(kind: type, name: str, member: object) -> list[str]:
     paragraphs = _shown(f"{kind.__name__}.{name}", doc)
     if isinstance(member, property):
         return paragraphs
-    if inspect.isfunction(member) and not doc.startswith(_INTERNAL):
-        return [_signature(name, member), *paragraphs]
-    return []
+    if not inspect.isfunction(member) or doc.startswith(_INTERNAL):
+        return []
+    if _has_example_elsewhere(kind, name, member):
+        paragraphs = [each for each in paragraphs if not each.startswith("```")]
+    return [_signature(name, member), *paragraphs]
+
+
+def _has_example_elsewhere(kind: type, name: str, method: Any) -> bool:
+    """Return whether the example of the method's class calls it. For `Client`, look at the class that it creates."""
+    if kind is zkstore.client.Client:
+        returned = inspect.signature(method, annotation_format=Format.STRING).return_annotation.partition("[")[0]
+        if inspect.iscoroutinefunction(method) or returned not in zkstore.client.__all__:
+            return False
+        kind = getattr(zkstore.client, returned)
+    return any(each.startswith("```") and f".{name}(" in each for each in _shown(kind.__name__, kind.__doc__))
 
 
 def _shown(name: str, doc: str | None) -> list[str]:
@@ -216,6 +235,7 @@ def _signature(name: str, function: Any) -> str:
         for each in signature.parameters.values()
         if each.name != "self"
     ]
+    parameters = [each.replace(annotation=each.empty) if str(each) in _RECURRING else each for each in parameters]
     begin = f"{'async ' if inspect.iscoroutinefunction(function) else ''}def {name}"
     end = f" -> {_as_written(signature.return_annotation)}"
     line = f"{begin}{inspect.Signature(parameters)}{end}"
