@@ -9,7 +9,7 @@ from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.deferred_writes import LONG_BYTES
 from zkstore.model.paths import CONFIG
 from zkstore.model.record import CONTAINER_OWNER, data_of, extras_of, is_stored_only, make, stat_of, ttl_owner
-from zkstore.model.stat import Stat
+from zkstore.model.stat import ZERO_STAT
 from zkstore.model.tree import Tree
 from zkstore.model.txns import (
     CLOSE_SESSION,
@@ -38,6 +38,7 @@ READ_ONLY = (Acl(1, "world", "anyone"),)
 LONG_ACL = (Acl(31, "digest", "u" * LONG_BYTES + ":x"),)
 PARENT_DATA = b"data of the parent"
 LONG = bytes(LONG_BYTES)
+CREATED_AT_6 = ZERO_STAT._replace(czxid=6, mzxid=6, pzxid=6, ctime_ms=1_000, mtime_ms=1_000)
 
 
 @pytest.fixture
@@ -73,7 +74,7 @@ def everything_but(tree: Tree, *paths: bytes) -> dict[bytes, bytes]:
 def test_a_create(tree: Tree, data: bytes | None, acl: object, owner: int, shown_owner: int) -> None:
     others, parent = everything_but(tree, b"/p"), tree.stat(b"/p")
     apply.apply(tree, 6, create(b"/p/n", data, acl, owner))
-    stat = Stat(6, 6, 1_000, 1_000, 0, 0, 0, shown_owner, len(data or b""), 0, 6)
+    stat = CREATED_AT_6._replace(ephemeral_owner=shown_owner, data_length=len(data or b""))
     assert tree.records[b"/p/n"] == make(data, stat, acl or OPEN_ACL, owner)
     assert tree.stat(b"/p") == parent._replace(cversion=1, num_children=1, pzxid=6)
     assert data_of(tree.records[b"/p"]) == PARENT_DATA
@@ -154,7 +155,7 @@ def test_a_session_that_leaves_ephemerals_behind_is_an_impossible_state(tree: Tr
 def test_a_multi_is_its_changes_under_one_zxid(tree: Tree) -> None:
     changes = (create(b"/p/n"), SetDataTxn(SET_DATA, 0, 0, 1_000, b"/p/n", b"x", 1), create(b"/p/n/c"))
     apply.apply(tree, 6, MultiTxn(MULTI, 0, 0, 1_000, changes))
-    assert tree.stat(b"/p/n") == Stat(6, 6, 1_000, 1_000, 1, 1, 0, 0, 1, 1, 6)
+    assert tree.stat(b"/p/n") == CREATED_AT_6._replace(version=1, cversion=1, data_length=1, num_children=1)
     assert tree.stat(b"/p/n/c").czxid == 6
 
 

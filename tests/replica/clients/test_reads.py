@@ -7,6 +7,7 @@ from tests.replica.world import World
 from tools.harness.turns import NO_PEERS
 from zkstore import limits
 from zkstore.model.acl import OPEN_ACL, digest_id
+from zkstore.model.stat import ZERO_STAT
 from zkstore.protocol.opcodes import Opcode
 from zkstore.protocol.records import SetWatches, SetWatches2
 
@@ -20,9 +21,9 @@ def test_a_fresh_server_has_the_reserved_znodes(client: Client) -> None:
     assert client.get_children(b"/").children == [b"zookeeper"]
     assert client.get_children(b"/zookeeper").children == [b"config", b"quota"]
     assert client.get_all_children_number(b"/").number == 3
-    assert client.stat(b"/") == (0, 0, 0, 0, 0, -1, 0, 0, 0, 1, 0)
-    assert client.stat(b"/zookeeper") == (0, 0, 0, 0, 0, -2, 0, 0, 0, 2, 0)
-    assert client.stat(b"/zookeeper/config") == (0, 0, 0, 0, 0, 0, -1, 0, 0, 0, 0)
+    assert client.stat(b"/") == ZERO_STAT._replace(cversion=-1, num_children=1)
+    assert client.stat(b"/zookeeper") == ZERO_STAT._replace(cversion=-2, num_children=2)
+    assert client.stat(b"/zookeeper/config") == ZERO_STAT._replace(aversion=-1)
     assert client.get_data(b"/zookeeper/config").data == b""
     assert client.get_acl(b"/zookeeper/config").acl == ((1, "world", "anyone"),)
     assert client.get_acl(b"/").acl == OPEN_ACL

@@ -34,6 +34,11 @@ def segment(zxid: int, after: LogPosition = BEGINNING, data: bytes = b"") -> Seg
     return segments.encode([txn], prev_zxid=after[0], first_zxid=zxid, digest_zxid=0, digest=0, prev_crc=after[1])
 
 
+def vote_for_itself(sender: int, *, adopted_epoch: int, last_zxid: int) -> Vote:
+    candidate = {"leader": sender, "adopted_epoch": adopted_epoch, "last_zxid": last_zxid}
+    return Vote(VOTE, sender, LOOKING, round=1, config_version=0, **candidate)
+
+
 def end(of: Segment) -> LogPosition:
     return of.last_zxid, of.crc
 
@@ -96,7 +101,7 @@ def test_a_wiped_server_may_start_over_without_a_violation(stage: Stage) -> None
     observer.wiped(2)
     stage.apply(TWO, on=(1,))  # Its acknowledgement was in flight.
     observer.booted(2, 0, 0)
-    observer.sent(2, Vote(VOTE, 2, LOOKING, 1, 2, 1, TWO.last_zxid, 0))  # Others remember what it had.
+    observer.sent(2, vote_for_itself(2, adopted_epoch=1, last_zxid=TWO.last_zxid))  # Others remember what it had.
     stage.disks[2].promised_epoch = 1
     observer.disk_changed(2, ())
     assert stage.broken() == []
@@ -217,13 +222,13 @@ def test_a_lower_epoch_after_a_higher_one_is_detected(stage: Stage) -> None:
     [
         (Ack(messages.ACK, make(1, 9)), "I11"),
         (Position(messages.POSITION, make(1, 9), 3), "I11"),
-        (EpochAck(messages.EPOCH_ACK, 1, 1, make(1, 9), 3), "I11"),
-        (EpochAck(messages.EPOCH_ACK, 1, 0, 0, 0), "I11"),
-        (EpochAck(messages.EPOCH_ACK, 2, 1, 0, 0), "R2"),
+        (EpochAck(messages.EPOCH_ACK, epoch=1, adopted_epoch=1, last_zxid=make(1, 9), last_crc=3), "I11"),
+        (EpochAck(messages.EPOCH_ACK, epoch=1, adopted_epoch=0, last_zxid=0, last_crc=0), "I11"),
+        (EpochAck(messages.EPOCH_ACK, epoch=2, adopted_epoch=1, last_zxid=0, last_crc=0), "R2"),
         (NewEpoch(messages.NEW_EPOCH, 2, b"e" * 16), "R2"),
         (NewLeaderAck(messages.NEW_LEADER_ACK, 2), "I12"),
-        (Vote(VOTE, 3, LOOKING, 1, 3, 1, make(1, 9), 0), "R6"),
-        (Vote(VOTE, 3, LOOKING, 1, 3, 2, 0, 0), "R6"),
+        (vote_for_itself(3, adopted_epoch=1, last_zxid=make(1, 9)), "R6"),
+        (vote_for_itself(3, adopted_epoch=2, last_zxid=0), "R6"),
     ],
 )
 def test_a_message_that_claims_more_than_is_on_disk_is_detected(
@@ -235,15 +240,15 @@ def test_a_message_that_claims_more_than_is_on_disk_is_detected(
 
 def test_a_lost_learner_may_precede_its_disk_only_with_replies_that_do_not_count(stage: Stage) -> None:
     stage.observer.sent(3, messages.Join(messages.JOIN, messages.VERSION, 3, b"", 1, 0, messages.LOST))
-    stage.observer.sent(3, EpochAck(messages.EPOCH_ACK, 2, -1, make(1, 9), 3))
+    stage.observer.sent(3, EpochAck(messages.EPOCH_ACK, epoch=2, adopted_epoch=-1, last_zxid=make(1, 9), last_crc=3))
     stage.observer.sent(3, NewLeaderAck(messages.NEW_LEADER_ACK, 2))
     assert stage.broken() == []
-    stage.observer.sent(3, EpochAck(messages.EPOCH_ACK, 1, 1, make(1, 9), 3))
+    stage.observer.sent(3, EpochAck(messages.EPOCH_ACK, epoch=1, adopted_epoch=1, last_zxid=make(1, 9), last_crc=3))
     assert stage.broken() == ["I11"]
 
 
 def test_an_epoch_that_is_acknowledged_twice_is_detected(stage: Stage) -> None:
-    reply = EpochAck(messages.EPOCH_ACK, 1, 1, 0, 0)
+    reply = EpochAck(messages.EPOCH_ACK, epoch=1, adopted_epoch=1, last_zxid=0, last_crc=0)
     stage.observer.sent(3, reply)
     stage.observer.sent(3, reply._replace(adopted_epoch=-1))
     assert stage.broken() == []
@@ -254,7 +259,7 @@ def test_an_epoch_that_is_acknowledged_twice_is_detected(stage: Stage) -> None:
 def test_a_vote_with_an_epoch_that_was_not_adopted_is_detected(stage: Stage) -> None:
     stage.disks[3].promised_epoch = 2
     stage.disks[3].log.append(segment(make(2, 1)))
-    stage.observer.sent(3, Vote(VOTE, 3, LOOKING, 1, 3, 1, make(2, 1), 0))
+    stage.observer.sent(3, vote_for_itself(3, adopted_epoch=1, last_zxid=make(2, 1)))
     assert stage.broken() == ["R3"]
 
 
