@@ -29,6 +29,7 @@ def be_tight(ensemble: Ensemble, *hosts: Host, is_tight: bool = True) -> None:
 def test_a_follower_at_its_limit_stops_growth_for_all_clients(ensemble: Ensemble, index: int) -> None:
     voters = [host for host in ensemble.followers() if host.server_id != 4]
     tight = voters[index]
+    assert create_at(tight, b"/old") == OK
     be_tight(ensemble, tight)
     for host in ensemble.nodes.values():
         assert create_at(host, b"/at-%d" % host.server_id) == SYSTEM_ERROR
@@ -36,8 +37,8 @@ def test_a_follower_at_its_limit_stops_growth_for_all_clients(ensemble: Ensemble
     [notice] = ensemble.leader().replica.notices
     assert notice == f"writes that grow the tree are refused: server {tight.server_id} is at the memory limit"
 
-    client = ensemble.leader().client()
-    assert client.delete(b"/none").code != SYSTEM_ERROR, "deletes go on"
+    assert ensemble.leader().client().delete(b"/old").code == OK, "deletes go on"
+    assert b"/old" not in tight.tree.records
 
     be_tight(ensemble, tight, is_tight=False)
     for host in ensemble.nodes.values():
