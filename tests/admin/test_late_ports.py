@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from tests.waiting import DEADLINE_S
+from tests.waiting import until
 from zkstore.admin import late_ports, side_services
 from zkstore.server.assembly import open_service
 from zkstore.server.config.config import Config
@@ -39,8 +39,7 @@ async def test_both_ports_open_when_their_address_appears(tmp_path: Path, monkey
         assert not await gives_metrics(admin) and not await gives_metrics(metrics)
 
         addresses.add(host)
-        with trio.fail_after(DEADLINE_S):
-            while not (await gives_metrics(admin) and await gives_metrics(metrics)):
-                await trio.sleep(0.01)
+        await until(lambda: gives_metrics(admin))
+        await until(lambda: gives_metrics(metrics))
         assert f":{admin}/" in (tmp_path / "owner-link").read_text()
         nursery.cancel_scope.cancel()

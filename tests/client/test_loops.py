@@ -21,7 +21,7 @@ import pytest
 import trio
 
 from tests.authority import Authority
-from tests.waiting import DEADLINE_S
+from tests.waiting import DEADLINE_S, until
 from zkstore.client import Acl, Address, SessionState, Watch, connect, connect_blocking, dial_tls, loops
 from zkstore.client.session.connection import ServerConnection
 from zkstore.errors import ConnectionLossError, LockLostError, NoWatcherError, SessionLostError
@@ -251,9 +251,7 @@ def test_tls_at_a_plain_port_is_explained(live: Server, run: Run, tmp_path: Path
         client = connect(live.address, dial=dial, ping_thread=ping_thread)
         async with anyio.create_task_group() as group:
             group.start_soon(client.__aenter__)
-            with anyio.fail_after(DEADLINE_S):
-                while "this port does not use TLS" not in client.failure:
-                    await anyio.sleep(0.002)
+            await until(lambda: "this port does not use TLS" in client.failure)
             group.cancel_scope.cancel()
         assert client.state is SessionState.CLOSED
 

@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from tests.offline.backup.apache_server import ApacheServer, require_apache
-from tests.waiting import DEADLINE_S
+from tests.waiting import DEADLINE_S, until
 from zkstore.client import connect, dial_tcp
 from zkstore.control import lasting_watch
 from zkstore.control.lasting_watch import LastingWatch
@@ -48,22 +48,19 @@ class Watcher:
         self.lines.append(f"{kind} {report.path}{data}{' (reread)' * report.is_reread}")
 
     async def take(self, count):
-        while len(self.lines) < count:
-            await trio.sleep(0.01)
+        await until(lambda: len(self.lines) >= count)
         lines = self.lines.copy()
         self.lines.clear()
         return lines
 
     async def mirror_has_ended(self):
-        while self.client._session.stream_receivers:  # A closed mirror's task ends a moment later.
-            await trio.sleep(0.01)
+        await until(lambda: not self.client._session.stream_receivers)  # A closed mirror's task ends a moment later.
 
     @asynccontextmanager
     async def away(self, cut):
         self.may_connect = trio.Event()
         await trio.to_thread.run_sync(cut, self.client.session_id)
-        while self.client.state.is_connected:
-            await trio.sleep(0.01)
+        await until(lambda: not self.client.state.is_connected)
         yield
         self.may_connect.set()
 
@@ -81,8 +78,7 @@ async def watching(address, *, is_recursive, with_data=False, paths=("/a",)):
             )
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(watch.run)
-                while not watch._has_begun:
-                    await trio.sleep(0.01)
+                await until(lambda: watch._has_begun)
                 yield writer, watcher
                 nursery.cancel_scope.cancel()
 
@@ -213,8 +209,7 @@ async def test_what_happens_right_after_a_znode_is_closed_is_told_once_and_in_or
             async with watcher.away(getattr(server, loss)):
                 await writer.set("/a/x", b"1")
             assert await watcher.take(1) == ["data_changed /a/x"]
-            while not watcher.watch._events.has_all(watcher.client.connections, math.inf):
-                await trio.sleep(0.01)
+            await until(lambda: watcher.watch._events.has_all(watcher.client.connections, math.inf))
         await writer.add_auth("digest", b"owner:secret")
         await writer.set_acl(closed, [Acl(ALL, "auth", "")])
         await writer.delete("/a/b/c")
@@ -263,8 +258,7 @@ async def test_a_znode_that_is_closed_and_opened_again_is_neither_deleted_nor_cr
         await writer.set_acl("/a/b", [Acl(ALL, "auth", "")])
         await writer.set_acl("/a/b", OPEN_ACL)
         await writer.set("/a", b"1")
-        while "data_changed /a" not in watcher.lines:
-            await trio.sleep(0.01)
+        await until(lambda: "data_changed /a" in watcher.lines)
         assert [line for line in watcher.lines if not line.startswith("you may not read")] == ["data_changed /a"]
 
 

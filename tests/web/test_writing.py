@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from tests.waiting import DEADLINE_S
+from tests.waiting import until
 from tests.web.in_process import OWNER, live_web_ui
 from zkstore.client import OPEN_ACL, Acl, Client
 from zkstore.client.session.state import SessionState
@@ -231,9 +231,7 @@ async def test_a_session_stays_until_a_long_order_is_done(tmp_path: Path, monkey
         with page.keep_session_open(client):
             await trio.sleep(0.5)
             assert await client.exists("/") is not None
-        with trio.fail_after(DEADLINE_S):
-            while client.state is not SessionState.CLOSED:
-                await trio.sleep(0.01)
+        await until(lambda: client.state is SessionState.CLOSED)
 
 
 async def test_acls_of_a_long_list_are_copied_and_changed(tmp_path: Path) -> None:

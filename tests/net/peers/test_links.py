@@ -10,7 +10,7 @@ import trio.testing
 from trio.testing import MockClock
 
 from tests.net.peers.ensemble import Ensemble, Server, commit, ensemble_of, join, warnings_in
-from tests.waiting import DEADLINE_S
+from tests.waiting import DEADLINE_S, until
 from zkstore import limits
 from zkstore.protocol.messages import FORWARD, PING, PONG, PROPOSE, REFUSAL, Forward, Ping, Pong, Propose, Refusal
 
@@ -283,8 +283,7 @@ async def test_it_runs_by_itself_when_no_other_loop_drives_it() -> None:
                 nursery.start_soon(server.port.run)
             await trio.testing.wait_all_tasks_blocked()
             one.port.dial(-1, 2)
-            while not one.links:
-                await trio.sleep(0.001)
+            await until(lambda: one.links)
             one.port.send(-1, join(1))
             one.port.flush()
             await has_come.wait()

@@ -8,6 +8,7 @@ import trio
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests.waiting import until
 from zkstore.consensus.membership import Membership, parse
 from zkstore.errors import DiskFullError, StorageError
 from zkstore.server.cluster import dynamic_config
@@ -160,8 +161,7 @@ async def test_unwritable_files_are_reported_once_and_stop_nothing(
         nursery.start_soon(files.run)
         for count, members in enumerate((AGREED, OTHERS, OTHERS), 1):
             files.update(members)
-            while len(asked) < count:
-                await trio.sleep(0.001)
+            await until(lambda count=count: len(asked) >= count)
         nursery.cancel_scope.cancel()
     [said] = caplog.messages
     assert f"cannot be updated ({os.strerror(error.errno)})" in said
