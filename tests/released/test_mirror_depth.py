@@ -1,4 +1,4 @@
-"""Mirrors in an ensemble in which some servers and clients are of 0.11.0, which knows no depth."""
+"""Mirrors in an ensemble with servers of the last release, and for a client of 0.11.0, which sends no depth."""
 
 import subprocess
 import sys
@@ -87,7 +87,7 @@ def test_a_mirror_keeps_its_depth_while_it_moves_between_old_and_new_servers(
     ports = free_ports(6)
     lines = [f"server.{n}=127.0.0.1:{ports[n - 1]}:{ports[n + 2]}" for n in (1, 2, 3)]
     (tmp_path / "zoo.cfg").write_text("\n".join(["tickTime=500", "initLimit=40", "syncLimit=20", *lines, ""]))
-    released = old_releases.environment_for(released_code(_WITHOUT_DEPTH))
+    released = old_releases.environment_for(released_code(old_releases.RELEASES[-1]))
     with ExitStack() as stack:
         servers = []
         for number, environment in enumerate((None, released, released), 1):

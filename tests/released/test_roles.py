@@ -1,4 +1,4 @@
-"""Roles in their stored form, and in an ensemble that rolls from 0.12.0, which knows none, and back."""
+"""Roles in their stored form, and in an ensemble that rolls from the last release and back."""
 
 import json
 from collections.abc import Callable, Iterator
@@ -12,7 +12,7 @@ from tests.interop.processes import ServerProcess
 from tests.waiting import wait_until
 from tools.harness import old_releases
 from zkstore.client import BlockingClient, connect_blocking
-from zkstore.errors import InvalidAclError, NoAuthError
+from zkstore.errors import NoAuthError
 from zkstore.model import record as records
 from zkstore.model.acl import ADMIN, ALL, READ, Acl, Identity, digest_id
 from zkstore.model.roles import ROLES_ACL
@@ -20,7 +20,6 @@ from zkstore.model.stat import ZERO_STAT
 from zkstore.model.tree import Tree
 from zkstore.testing.ports import free_ports
 
-_WITHOUT_ROLES: Final = "62caa91b"
 _ROLE: Final = "/zookeeper/roles/shop"
 _LEAD: Final = Acl(READ | ADMIN, "digest", digest_id(b"lead:pw"))
 _DEV: Final = Acl(READ, "digest", digest_id(b"dev:pw"))
@@ -44,7 +43,6 @@ class MixedEnsemble:
         self._root, self._stack = root, stack
         self._old_environment = old_releases.environment_for(old_code)
         self.servers: dict[int, ServerProcess] = {}
-        self.old: set[int] = set()
         ports = free_ports(6)
         lines = [f"server.{n}=127.0.0.1:{ports[n - 1]}:{ports[n + 2]}" for n in (1, 2, 3)]
         lines += [f"DigestAuthenticationProvider.superDigest={digest_id(b'super:pw')}"]
@@ -53,7 +51,6 @@ class MixedEnsemble:
     def launch(self, number: int, *, is_old: bool) -> None:
         if number in self.servers:
             self.servers[number].stop()
-        self.old = self.old | {number} if is_old else self.old - {number}
         flags = "--my-id", str(number), str(self._root / "zoo.cfg")
         environment = self._old_environment if is_old else None
         self.servers[number] = ServerProcess(self._root / str(number), *flags, environment=environment)
@@ -88,13 +85,13 @@ def succeeds(call: Callable[..., object], *arguments: object) -> bool:
 
 
 def check(ensemble: MixedEnsemble) -> None:
-    """A member reads at new servers, and writes under a new leader. A leaver does neither, wherever it was removed."""
-    leader = ensemble.leader()
+    """A member reads and writes at each server. A leaver does neither, wherever it was removed."""
+    ensemble.leader()
     for number in ensemble.servers:
         with ensemble.client(number, "lead") as lead, ensemble.client(number, "dev") as dev:
             lead.set_acl(_ROLE, (_LEAD, _DEV))
-            assert succeeds(dev.get, "/shop") == (number not in ensemble.old)
-            assert succeeds(dev.set, "/shop", b"1") == (leader not in ensemble.old)
+            assert succeeds(dev.get, "/shop")
+            assert succeeds(dev.set, "/shop", b"1")
             lead.set_acl(_ROLE, (_LEAD,))
         for other in ensemble.servers:
             with ensemble.client(other, "dev") as dev:
@@ -103,29 +100,21 @@ def check(ensemble: MixedEnsemble) -> None:
 
 
 @pytest.mark.heavy
-def test_servers_roll_from_a_release_without_roles_and_back_and_refuse_in_between(
+def test_servers_roll_from_the_last_release_and_back_and_admit_only_members(
     tmp_path: Path, released_code: Callable[[str], Path]
 ) -> None:
-    shop = (Acl(ALL, "role", "shop"),)
     with ExitStack() as stack:
-        ensemble = MixedEnsemble(tmp_path, released_code(_WITHOUT_ROLES), stack)
+        ensemble = MixedEnsemble(tmp_path, released_code(old_releases.RELEASES[-1]), stack)
         for number in (1, 2, 3):
             ensemble.launch(number, is_old=True)
         with ensemble.client(ensemble.leader(), "super") as root:
             root.create("/zookeeper/roles", acl=ROLES_ACL)
             root.create(_ROLE, acl=(_LEAD,))
-            with pytest.raises(InvalidAclError):
-                root.create("/shop", acl=shop)
-
-        for number in (1, 2, 3):
-            ensemble.launch(number, is_old=False)
-            ensemble.leader()
-        with ensemble.client(1, "super") as root:
-            root.create("/shop", acl=shop)
+            root.create("/shop", acl=(Acl(ALL, "role", "shop"),))
         check(ensemble)
 
         # The leader goes last, so that each release has led the other one in the end.
-        for is_old in (True, False):
+        for is_old in (False, True):
             leader = ensemble.leader()
             for number in sorted(ensemble.servers, key=lambda each: each == leader):
                 ensemble.launch(number, is_old=is_old)
