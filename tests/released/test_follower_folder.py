@@ -11,6 +11,7 @@ import pytest
 
 from tests.waiting import wait_until
 from tools.bench import programs
+from tools.harness.old_releases import RELEASES
 from zkstore.client import connect_blocking
 from zkstore.testing.servers import Server
 
@@ -97,3 +98,23 @@ def test_a_reader_meets_no_gap_while_the_live_files_lose_their_hard_links(
         finally:
             is_over.set()
         assert (reader.result(), (live / "a").read_text()) == ({"jobs"}, "2")
+
+
+@pytest.mark.heavy
+def test_the_command_that_the_last_release_has_run_is_spared(
+    zk_server: Server, released_code: Callable[[str], Path], tmp_path: Path
+) -> None:
+    reloads, log = tmp_path / "reloads", tmp_path / "log"
+    follow = [sys.executable, "-m", "zkstore", "follow", "--server", zk_server.address, "/shop", str(tmp_path / "live")]
+    command = ["--", "sh", "-c", 'echo reload >> "$0"', str(reloads)]
+    with connect_blocking(zk_server.address) as client:
+        client.create("/shop/site.conf", makepath=True)
+    released = programs.environment_for(released_code(RELEASES[-1]))
+    subprocess.run([*follow, "--once", *command], env=released, check=True)
+
+    with log.open("w") as errors, subprocess.Popen([*follow, "--health", "true", *command], stderr=errors) as follower:
+        try:
+            wait_until(lambda: "the command has run" in log.read_text(), log.read_text)
+        finally:
+            follower.terminate()
+    assert reloads.read_text() == "reload\n"
