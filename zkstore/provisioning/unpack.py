@@ -4,11 +4,8 @@
 
 Each set of wheels becomes a virtual environment of its own below RELEASES, so a running server keeps its files. This
 prints that directory. It exits with 3 if the wheels are for another Python or machine. It imports no part of zkstore,
-and finds the library `packaging` in a zip file beside it. It must run on Python 3.11 too, because a folder that has not
-been upgraded since 0.11.0 may carry wheels for that Python.
+and finds the library `packaging` in a zip file beside it.
 """
-
-from __future__ import annotations
 
 import compileall
 import email

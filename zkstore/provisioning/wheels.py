@@ -92,7 +92,7 @@ def put(files: Changes, folder: str, wheels: Wheels) -> None:
 def unpacker() -> dict[str, bytes]:
     """Return the files that install wheels on a host: a script, and the library `packaging` that it needs.
 
-    The library is packed separately, because the wheels of an older release do not include it.
+    The library is packed separately, because the script needs it to choose among the wheels.
     """
     library = Path(packaging.__file__).parent
     packed = io.BytesIO()
