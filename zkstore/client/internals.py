@@ -17,12 +17,6 @@ lazy from zkstore.client.client import Client
 lazy from zkstore.client.recipes.mirror import Mirror
 
 
-def without_advice(client: Client) -> Client:
-    """Keep a client's errors from advising other arguments for `connect`. Call this before it opens."""
-    client._session.is_programs = False
-    return client
-
-
 def chroot_of(client: Operations) -> Chroot:
     """Return the chroot, which converts between the client's paths and the server's."""
     return client._chroot

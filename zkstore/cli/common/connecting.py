@@ -4,7 +4,7 @@ import argparse
 from typing import Any
 
 from zkstore.cli.common import terminal, tls_flags
-from zkstore.client import Client, connect, internals
+from zkstore.client import Client, connect
 from zkstore.control.connect_errors import no_listener_hint
 
 
@@ -12,7 +12,7 @@ def client_of(servers: str, options: argparse.Namespace, **settings: Any) -> Cli
     """Return a client that is not open yet. `settings` are passed to `connect`. Raises ConfigError."""
     client = connect(servers, auth=options.auth, dial=tls_flags.dialler(options), **settings)
     warn_if_nothing_listens(servers)
-    return internals.without_advice(client)
+    return client
 
 
 def warn_if_nothing_listens(servers: str) -> None:

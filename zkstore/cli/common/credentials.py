@@ -17,7 +17,7 @@ from typing import Any, Final
 from zkstore.cli.common import terminal
 from zkstore.client import auth_file
 from zkstore.common import decoding
-from zkstore.errors import AuthRequiredError, ConfigError, NoAuthError
+from zkstore.errors import AuthRequiredError, ConfigError, NoAuthError, notes_of
 
 VARIABLE: Final = "ZKSTORE_AUTH"
 
@@ -35,7 +35,7 @@ def explain(error: Exception) -> str:
 
 def print_failure(command: str, error: Exception) -> None:
     """Print an error, followed by its notes on how far the command got."""
-    for message in (f"zkstore {command}: {explain(error)}", *getattr(error, "__notes__", ())):
+    for message in (f"zkstore {command}: {explain(error)}", *notes_of(error)):
         terminal.print_error(message)
 
 
