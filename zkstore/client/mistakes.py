@@ -31,14 +31,6 @@ class AsyncOnly:
         __exit__ = __enter__
 
 
-class NotOpenError(RuntimeError):
-    """A client or recipe is used outside its block. `for_threads` is the message for the blocking client."""
-
-    def __init__(self, message: str, for_threads: str = "") -> None:
-        super().__init__(message)
-        self.for_threads = for_threads
-
-
 def missing_attribute(client: object, name: str) -> Any:
     """A `__getattr__` for clients. For the name of a kazoo method, its error names the method to use instead."""
     if name in _KAZOO_NAMES:

@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple, Self
 
 from zkstore.client import arguments
 from zkstore.client.chroot import Chroot
-from zkstore.client.mistakes import AsyncOnly, NotOpenError
+from zkstore.client.mistakes import AsyncOnly
 from zkstore.client.parents import make_within
 from zkstore.client.recipes.mirror import Changes, Mirror
 from zkstore.client.recipes.mirror_copy import ChangeKind, LiveMapping, Znode
@@ -87,10 +87,7 @@ class Members[T](AsyncOnly, LiveMapping[T]):
 
     def _opened(self) -> Mirror:
         if not self._mirror._is_entered:
-            raise NotOpenError(
-                f"{self!r} is not open; use it inside its `async with` block",
-                for_threads=f"{self!r} is not open; use it inside its `with` block",
-            )
+            raise RuntimeError(f"{self!r} is not open; use it inside its `async with` or `with` block")
         return self._mirror
 
     def _now(self) -> dict[str, T]:

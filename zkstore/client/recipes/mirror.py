@@ -17,7 +17,7 @@ import anyio
 import anyio.lowlevel
 
 from zkstore.client.chroot import Chroot
-from zkstore.client.mistakes import AsyncOnly, NotOpenError
+from zkstore.client.mistakes import AsyncOnly
 from zkstore.client.recipes import mirror_sources
 from zkstore.client.recipes.mirror_copy import (
     Change,
@@ -115,10 +115,7 @@ class Mirror(AsyncOnly, LiveMapping[Znode]):
 
     def _entered(self) -> dict[str, Znode]:
         if not self._is_entered:
-            raise NotOpenError(
-                "this mirror is not open; write `async with client.mirror(path) as mirror:`",
-                for_threads="this mirror is not open; write `with client.mirror(path) as mirror:`",
-            )
+            raise RuntimeError("this mirror is not open; use it inside its `async with` or `with` block")
         return self._znodes
 
     def __getitem__(self, path: str) -> Znode:

@@ -5,5 +5,5 @@
 
 The async client runs in its own thread (`loop`). `client`, `transaction`, `history` and `recipes/` declare a blocking
 wrapper for each of its classes, with the helpers in `wrappers`. `feeds` delivers events, `callbacks` runs the user's
-functions, and `waiting` has the primitives on which callers block. `wording` adapts the async docstrings for threads.
+functions, and `waiting` has the primitives on which callers block.
 """

@@ -22,7 +22,6 @@ from zkstore.client.background.private_loop import PrivateLoop
 from zkstore.client.client import Client
 from zkstore.client.threads.callbacks import CallbackQueue
 from zkstore.client.threads.waiting import ThreadLatch, deadline_in, seconds_until
-from zkstore.client.threads.wording import error_for_threads
 from zkstore.client.watch_table import EventReceiver
 from zkstore.common.system import clock_s
 from zkstore.errors import LockLostError, SessionLostError
@@ -73,7 +72,7 @@ class LoopJob[T]:
         except asyncio.CancelledError:
             self.reject(loop.end)
         except BaseException as error:  # noqa: BLE001 - `result` raises it in the thread that asked.
-            self._error, self._traceback = error_for_threads(error), error.__traceback__
+            self._error, self._traceback = error, error.__traceback__
         self.done.set()
 
     def reject(self, why: str) -> None:
@@ -283,11 +282,7 @@ class LoopThread:
             job = self.run_job(LoopJob(in_loop), deadline)
             if job.task is not None:  # Otherwise the loop has ended before the job began.
                 return job.result()
-        try:
-            return function()
-        except RuntimeError as error:
-            error_for_threads(error)
-            raise
+        return function()
 
     def run_job[T](self, job: LoopJob[T], deadline: float | None) -> LoopJob[T]:
         """Start a job and wait for it. Ctrl-C and the deadline cancel it."""

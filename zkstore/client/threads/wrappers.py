@@ -23,6 +23,7 @@ the end of the caller's `time_limit`, if any.
 import functools
 import inspect
 import os
+import re
 import sys
 import threading
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable
@@ -34,11 +35,11 @@ from zkstore.client.session.session import FIRST_CONNECTION_S
 from zkstore.client.threads.feeds import BlockingIterator, BlockingWatch
 from zkstore.client.threads.loop import LoopThread, OpenBlock
 from zkstore.client.threads.waiting import Mutex, deadline_in
-from zkstore.client.threads.wording import doc_for_threads, error_for_threads
 from zkstore.common.system import clock_s
 from zkstore.errors import SessionLostError
 
 _POLL_INTERVAL_S: Final = 0.05
+_ABOUT_LOOPS: Final = re.compile(r"await|async|anext|cancel|trio|\btask", re.IGNORECASE)
 
 
 class BlockingWrapper[A]:
@@ -347,16 +348,12 @@ class Forwarded[T]:
         # Take the docstring from the wrapped class, which is the X in the owner's base `BlockingWrapper[X]`.
         originals = (each for base in getattr(owner, "__orig_bases__", ()) for each in get_args(base))
         shown = next((getattr(each, name) for each in originals if hasattr(each, name)), None)
-        self.__doc__ = doc_for_threads(shown.__doc__) if isinstance(shown, property) else ""
+        self.__doc__ = _doc_for_threads(shown.fget) if isinstance(shown, property) and shown.fget else ""
 
     def __get__(self, wrapper: BlockingWrapper[Any] | None, owner: type | None = None) -> T:
         if wrapper is None:
             return cast("T", self)
-        try:
-            return getattr(wrapper._forward_target(), self._name)  # type: ignore[no-any-return]
-        except RuntimeError as error:
-            error_for_threads(error)
-            raise
+        return getattr(wrapper._forward_target(), self._name)  # type: ignore[no-any-return]
 
     def __set__(self, wrapper: BlockingWrapper[Any], value: T) -> None:
         raise AttributeError(f"{self._name} cannot be set")
@@ -425,13 +422,22 @@ def _bound(wrapper: BlockingWrapper[Any], method: Callable[..., Any], args: Any,
 
 
 def documented_as[T](method: Callable[..., Any], result: str | None = None) -> Callable[[T], T]:
-    """Return a decorator that copies the name, signature and docstring of `method`, reworded for threads."""
+    """Return a decorator that copies the name, signature and docstring of `method`."""
 
     def describe(function: Any) -> Any:
         functools.update_wrapper(function, method)
-        function.__doc__ = doc_for_threads(method.__doc__)
+        function.__doc__ = _doc_for_threads(method)
         if result is not None:
             function.__signature__ = inspect.signature(method).replace(return_annotation=result)
         return function
 
     return describe
+
+
+def _doc_for_threads(method: Callable[..., Any]) -> str:
+    """Return the docstring of an async method. A pointer replaces the paragraphs that only hold in an event loop."""
+    paragraphs = (method.__doc__ or "").split("\n\n")
+    kept = [each for each in paragraphs if not _ABOUT_LOOPS.search(each)]
+    if kept != paragraphs:
+        kept.append(f"This is the blocking form of `{method.__qualname__}`, whose docstring says more.")
+    return "\n\n".join(kept)

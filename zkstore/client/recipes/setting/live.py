@@ -17,7 +17,7 @@ import anyio
 import anyio.lowlevel
 
 from zkstore.client.chroot import Chroot
-from zkstore.client.mistakes import AsyncOnly, NotOpenError
+from zkstore.client.mistakes import AsyncOnly
 from zkstore.client.operations import Operations
 from zkstore.client.parents import make_parents
 from zkstore.client.recipes.mirror import Mirror
@@ -342,10 +342,7 @@ class LiveSetting[T](AsyncOnly):
 
     def _check_entered(self) -> None:
         if not self._mirror._is_entered or self._needs_value:
-            raise NotOpenError(
-                "this setting is not open; write `async with client.setting(...) as setting:`",
-                for_threads="this setting is not open; write `with client.setting(...) as setting:`",
-            )
+            raise RuntimeError("this setting is not open; use it inside its `async with` or `with` block")
 
     def _take(self, znode: Znode | None) -> None:
         """Adopt a new version of the znode, or its deletion."""
