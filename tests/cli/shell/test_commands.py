@@ -336,7 +336,7 @@ async def test_redo_repeats_a_command_and_stands_for_it_in_the_history(shell: Li
 
 @pytest.mark.trio
 async def test_json_output_is_one_line_per_result(shell: LiveShell, capsys: pytest.CaptureFixture[str]) -> None:
-    shell.settings.as_json = True
+    shell.settings = shell.settings._replace(as_json=True)
     for line in ("get /a", "ls /a", "tree /a", "delete /a/d"):
         await execute(shell, split(line))
     data, names, tree, nothing = map(json.loads, capsys.readouterr().out.splitlines())

@@ -40,19 +40,18 @@ async def read(shell: Shell, name: str) -> bytes:
     return await trio.to_thread.run_sync(_checked_content, name, abandon_on_cancel=True)
 
 
-def read_ahead(settings: Settings, name: str) -> bool:
-    """Read the file of a single command before it connects, and keep the result for `read`.
+def read_ahead(settings: Settings, name: str) -> bytes | ClientError | None:
+    """Read the file of a single command before it connects. Return the outcome, for `Settings.file_content`.
 
-    A pipe may take long, and a session would need an event loop for its pings meanwhile. Return False without reading
+    A pipe may take long, and a session would need an event loop for its pings meanwhile. Return None without reading
     if the name is wrong, or if a user would type the data, and should first learn whether the command can work.
     """
     if _misuse(settings, name) or _is_typed(name):
-        return False
+        return None
     try:
-        settings.file_content = _checked_content(name)
+        return _checked_content(name)
     except ClientError as error:
-        settings.file_content = error
-    return True
+        return error
 
 
 def _misuse(settings: Settings, name: str) -> str:

@@ -108,10 +108,12 @@ def _input_use(options: argparse.Namespace) -> str:
 
 
 def _run(settings: Settings, command: list[str]) -> int:
-    status = _run_blocking(settings, command) if command else None
-    if status is None:
-        status = repl.run(settings, command)
-    return status
+    if not command:
+        return repl.run(settings, command)
+    if is_one_shot(command) and not is_offline(command) and not settings.tls and (name := file_of(command)):
+        settings = settings._replace(file_content=data_file.read_ahead(settings, name))
+    status = _run_blocking(settings, command)
+    return repl.run(settings, command) if status is None else status
 
 
 def add_arguments(
@@ -171,7 +173,7 @@ def _run_blocking(settings: Settings, command: list[str]) -> int | None:
         servers = connect_string.parse(settings.servers)
     except ConfigError:
         return None
-    if (name := file_of(command)) is not None and not data_file.read_ahead(settings, name):
+    if file_of(command) is not None and settings.file_content is None:  # Reading it now needs an event loop.
         return None
     session = open_session(
         servers.addresses, timeout_ms=settings.timeout_ms, identities=settings.auth, read_only=settings.read_only

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, NamedTuple
 lazy import ssl
 lazy from contextlib import AbstractAsyncContextManager
 
@@ -23,7 +23,7 @@ INTERRUPTED: Final = 130
 """The exit status after Ctrl-C: 128 + SIGINT, as in other shells."""
 
 
-class Settings:
+class Settings(NamedTuple):
     """The shell's command-line options.
 
     Attributes:
@@ -31,27 +31,15 @@ class Settings:
         file_content: what came of reading a single command's --file before it connected, if that was done.
     """
 
-    def __init__(
-        self,
-        *,
-        servers: str,
-        timeout_ms: int,
-        read_only: bool,
-        wait: bool,
-        as_json: bool,
-        auth: Sequence[tuple[str, bytes]] = (),
-        tls: ssl.SSLContext | None = None,
-        input_use: str = "",
-    ) -> None:
-        self.servers = servers
-        self.timeout_ms = timeout_ms
-        self.read_only = read_only
-        self.wait = wait
-        self.as_json = as_json
-        self.auth = auth
-        self.tls = tls
-        self.input_use = input_use
-        self.file_content: bytes | ClientError | None = None
+    servers: str
+    timeout_ms: int
+    read_only: bool
+    wait: bool
+    as_json: bool
+    auth: Sequence[tuple[str, bytes]] = ()
+    tls: ssl.SSLContext | None = None
+    input_use: str = ""
+    file_content: bytes | ClientError | None = None
 
 
 class NeedsLiveShellError(Exception):

@@ -93,11 +93,15 @@ class Members[T](AsyncOnly, LiveMapping[T]):
     def _now(self) -> dict[str, T]:
         """Return the members. The dict is never mutated; a new one is built after the mirror has changed."""
         mirror = self._opened()
-        if self._cached_change_count != mirror._change_count:
+        if self._cached() is None:
             members = (self._member(path, znode) for path, znode in sorted(mirror.items()))
             self._cache = {name: value for name, value in members if value is not None}
             self._cached_change_count = mirror._change_count
         return self._cache
+
+    def _cached(self) -> dict[str, T] | None:
+        """Return the last result of `_now` if it is still right. Any thread may call this."""
+        return self._cache if self._cached_change_count == self._mirror._change_count else None
 
     def __getitem__(self, name: str) -> T:
         path = child_of(self.path, name)

@@ -36,7 +36,6 @@ class BlockingMembers[T](LiveWrapper[Members[T]], LiveMapping[T]):
     def __init__(self, loop: LoopThread, inner: Members[T]) -> None:
         super().__init__(loop, inner)
         self._fallback: dict[str, T] = {}
-        self._known: tuple[int, dict[str, T]] = -1, {}  # the mirror's change count, and the members at that count
 
     def _content(self) -> dict[str, T]:
         return self._object._now()
@@ -45,12 +44,8 @@ class BlockingMembers[T](LiveWrapper[Members[T]], LiveMapping[T]):
         """Return the members. The loop's thread computes them once after each change."""
         if self._shows_fallback():
             return self._fallback
-        mirror = self._object._mirror
-        change_count, members = self._known
-        if change_count != mirror._change_count:
-            change_count, members = self._loop_thread.run_sync(lambda: (mirror._change_count, self._content()))
-            self._known = change_count, members
-        return members
+        members = self._object._cached()
+        return self._loop_thread.run_sync(self._content) if members is None else members
 
     def __getitem__(self, name: str) -> T:
         return self._now()[name]
