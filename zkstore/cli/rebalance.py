@@ -68,8 +68,10 @@ def _as_text(rows: Sequence[Row], findings: Sequence[str], *, is_dry_run: bool) 
     cells = [_HEADINGS, *((row.address, row.server_id, row.before, row.closed, row.after) for row in rows)]
     lines = [f"{name:<{width}}" + "".join(f"{number:>8}" for number in numbers) for name, *numbers in cells]
     closed = sum(row.closed for row in rows)
-    verb = f"would reconnect: {_EFFECT_ON_CLIENTS}. Nothing was changed" if is_dry_run else "had to reconnect"
-    summary = f"{closed} of {sum(row.before for row in rows)} clients {verb}"
+    clients = f"{closed} of {sum(row.before for row in rows)} clients"
+    summary = f"{clients} had to reconnect"
+    if is_dry_run:
+        summary = f"{clients} would reconnect: {_EFFECT_ON_CLIENTS}. Nothing was changed"
     if not is_dry_run and (lost := _not_resumed(rows)):
         summary += f"; {lost} of them have not resumed their sessions, which expire with their ephemerals"
     return "\n".join([*lines, "", summary if closed or findings else "the clients are spread evenly", *findings])

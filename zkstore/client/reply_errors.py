@@ -46,8 +46,9 @@ def _reason(code: int, path: str, opcode: int, chroot: str) -> str:
             return f"its parent {parent} does not exist{within}; create that first, as create(makepath=True) does"
         return f"it does not exist{within}" if chroot else ""
     if code == NoAuthError.code:
-        whose = f"the ACL of its parent {parent}" if opcode in CREATES or opcode == Opcode.DELETE else "its ACL"
-        return f"{whose} does not allow this to the client; check its login"
+        if opcode in CREATES or opcode == Opcode.DELETE:
+            return f"the ACL of its parent {parent} does not allow this to the client; check its login"
+        return "its ACL does not allow this to the client; check its login"
     if code == UnimplementedError.code and opcode == Opcode.CREATE_TTL:
         return "a TTL needs a server from 3.5 on, with extendedTypesEnabled=true"
     return _REASONS.get(code, "")

@@ -198,10 +198,12 @@ class Folder:
         """Revoke all recorded certificates of a folder. Return whether there were any."""
         count, is_all = self._keys.revoke(folder)
         if not is_all:
-            subject = f"An earlier certificate of {folder} may" if count else f"The certificate of {folder} will"
+            problem = f"The certificate of {folder} will stay valid, as this folder has no record of it."
+            if count:
+                problem = f"An earlier certificate of {folder} may stay valid, as this folder has no record of it."
             self.warnings.append(
-                f"{subject} stay valid, as this folder has no record of it. If 0.5.0 issued it, give its file to"
-                f" --revoke; if a lost authority did, use --revoke {FORMER_AUTHORITY}"
+                f"{problem} If 0.5.0 issued it, give its file to --revoke; if a lost authority did, use --revoke"
+                f" {FORMER_AUTHORITY}"
             )
         if count > 0:
             self.revoked.append(folder)

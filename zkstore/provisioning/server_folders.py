@@ -176,12 +176,12 @@ class ServerFolders:
             if name == INSTALLER:
                 files.put(path, text)
                 files.put(f"{path}~", present)
-                outcome = f"was replaced; yours is in {name}~"
+                warning = f"{files.path / path} has edits, and was replaced; yours is in {name}~"
             else:
                 files.put(path, present)
                 files.put(f"{path}~", text)
-                outcome = f"stays; this release's is in {name}~"
-            files.warnings.append(f"{files.path / path} has edits, and {outcome}. Compare the two")
+                warning = f"{files.path / path} has edits, and stays; this release's is in {name}~"
+            files.warnings.append(f"{warning}. Compare the two")
 
     def _put_deployer(self) -> None:
         """Write deploy.sh, which visits new hosts first, but never so many that they form a majority.
@@ -312,13 +312,11 @@ class ServerFolders:
 
     def _warn_of_missing_list(self, name: str, authority: str, *, is_in_use: bool) -> None:
         """Warn that the file `name` lacks an authority's list, if that does harm. `is_in_use`: zoo.cfg names it."""
+        advice = f"Add the list of {authority} to {self._files.path / name}"
         if is_in_use:
-            harm = "all its certificates are refused"
+            self._files.warnings.append(f"{advice}. Until then, all its certificates are refused")
         elif self._keys.revoked:
-            harm = "that server ignores revocations"
-        else:
-            return
-        self._files.warnings.append(f"Add the list of {authority} to {self._files.path / name}. Until then, {harm}")
+            self._files.warnings.append(f"{advice}. Until then, that server ignores revocations")
 
 
 def _replaced(zoo_cfg: str, key: str, value: str) -> str:

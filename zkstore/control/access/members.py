@@ -22,7 +22,6 @@ _HISTORY: Final = (
 )
 _LEAVER: Final = "a leaver keeps its locks and reports until its sessions end. So stop its programs first"
 _FIRST_ROLE: Final = "Apache ZooKeeper has no roles. Before you go back to it, replace each role with its members"
-_ON_APACHE: Final = "Apache ZooKeeper, which has no roles; grant each by name"
 _PROBLEMS: Final = {
     rules.MAY_NOT_CHANGE: "only its managers and super may change it",
     rules.LAST_ADMIN: "no manager would remain, so only super may do this. Make another manager first",
@@ -152,7 +151,7 @@ async def _prepare_creation(stored: StoredAcls, name: str, outcome: Outcome) -> 
         )
     if has_roles is None or not await stored.ask(stored.server.children, ROLES):
         if not await stored.ask(extensions.has_mirrors, internals.sender_of(stored.server)):
-            raise ClientError(f"these servers are like {_ON_APACHE}")
+            raise ClientError("these servers are like Apache ZooKeeper, which has no roles; grant each by name")
         outcome.notes.append(_FIRST_ROLE)
 
     found = await stored.walk("/", tree=stored.server)
@@ -176,7 +175,9 @@ async def _create(stored: StoredAcls, name: str, acl: tuple[Acl, ...]) -> bool:
         with suppress(NodeExistsError):  # That may be the work of an earlier try, whose reply was lost.
             await stored.ask(create)
     except InvalidAclError:
-        raise ClientError(f"role:{name}: {rules.INVALID}. Or they follow {_ON_APACHE}") from None
+        raise ClientError(
+            f"role:{name}: {rules.INVALID}. Or they follow Apache ZooKeeper, which has no roles; grant each by name"
+        ) from None
     await stored.refresh()
     role = await stored.role(name)
     if role.state is RoleState.MISSING:

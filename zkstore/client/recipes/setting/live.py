@@ -268,12 +268,14 @@ class LiveSetting[T](AsyncOnly):
 
     def _no_server(self) -> ConnectionLossError:
         cause = self._session.no_connection_error()
-        need = "has no default, so it needs a server to start"
-        if self._cache is not None:
-            need = (
-                f"has no valid value in {self._cache.disk.file}, so start it once with a server, or give it a default"
+        if self._cache is None:
+            return ConnectionLossError(
+                f"the setting {self.path} has no default, so it needs a server to start: {cause}"
             )
-        return ConnectionLossError(f"the setting {self.path} {need}: {cause}")
+        return ConnectionLossError(
+            f"the setting {self.path} has no valid value in {self._cache.disk.file}, so start it once with a server, or"
+            f" give it a default: {cause}"
+        )
 
     def _inherit(self, parents: LiveSetting[T]) -> None:
         """In a forked child, go on from the parent's last good value, if the setting is required or has a cache."""
