@@ -88,7 +88,7 @@ def _advise_on_push(options: argparse.Namespace, shown: UndoPreview) -> None:
         znodes = await report_reading.read_each(client, {*files, *map(parent_of, files)})
         listings = Listings(znodes)
         if zxid := max(
-            (znodes[each][1].mzxid for each in files if each in znodes and listings.is_listed_file(each)), default=0
+            (znodes[each].stat.mzxid for each in files if each in znodes and listings.is_listed_file(each)), default=0
         ):
             print(f"to let a push replace this write, and all earlier edits, add --overwrite {zxids.text(zxid)} to it")
 

@@ -120,8 +120,8 @@ def deployer(hosts: Sequence[str], late: Sequence[str]) -> str:
 def order_in(script: str) -> tuple[list[str], list[str]]:
     """Return the `hosts` and `late` arguments from which `deployer` made this script."""
     # The script has them as all='zk1 zk2 zk3' and late='zk3'.
-    found = re.search(r"^all='(.*)'\s+late='(.*)'", script, re.MULTILINE)
-    return ([], []) if found is None else (found[1].split(), found[2].split())
+    found = re.search(r"^all='(?P<all>.*)'\s+late='(?P<late>.*)'", script, re.MULTILINE)
+    return ([], []) if found is None else (found["all"].split(), found["late"].split())
 
 
 def checksum(text: str, inventory: Inventory) -> str:

@@ -210,7 +210,8 @@ class DeployTarget:
             if found.version_at(path) is None:
                 return found
             now = await ops.exists(path)
-            return found if now and now.mzxid == znodes[path][1].mzxid else None
+            _, known = znodes[path]
+            return found if now and now.mzxid == known.mzxid else None
 
         with anyio.move_on_after(_VERSION_WAIT_S), suppress(ClientError, RequestError):
             try:

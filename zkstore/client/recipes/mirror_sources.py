@@ -382,7 +382,7 @@ class _StreamSource(_Source):
             if kind == wire.REPLACED:
                 entries.append([*entry, {}])  # This dict collects the ROWS that follow.
             elif kind == wire.ROWS:
-                replaced_rows = entries[-1][4]  # the dict that was appended to the last REPLACED
+                *_, replaced_rows = entries[-1]  # the dict that was appended to the last REPLACED
                 replaced_rows.update(copy.rows(paths=entry[1], images=entry[2]))
             else:
                 entries.append(entry)
