@@ -56,11 +56,9 @@ def _announce(count: int) -> None:
     terminal.print_error(f"zkstore rebalance: moving {terminal.counted(count, 'client')}: {_EFFECT_ON_CLIENTS}")
 
 
-def _not_resumed(rows: Sequence[Row]) -> int | None:
-    """Return how many closed clients have not resumed their sessions, or None if a server does not count that."""
-    if any(row.resumed is None for row in rows):
-        return None
-    return max(0, sum(row.closed - (row.resumed or 0) for row in rows))
+def _not_resumed(rows: Sequence[Row]) -> int:
+    """Return how many closed clients have not resumed their sessions."""
+    return max(0, sum(row.closed - row.resumed for row in rows))
 
 
 def _as_text(rows: Sequence[Row], findings: Sequence[str], *, is_dry_run: bool) -> str:

@@ -28,7 +28,7 @@ class Row:
         before, after: how many were connected at the start, and how many are connected now.
         closed: how many connections the server has closed.
         movable: how many it could close now.
-        resumed: how many clients have resumed their sessions here, or None if the server's release does not count that.
+        resumed: how many clients have resumed their sessions here.
     """
 
     address: str
@@ -37,7 +37,7 @@ class Row:
     closed: int = 0
     after: int = 0
     movable: int = 0
-    resumed: int | None = 0
+    resumed: int = 0
 
 
 def rebalance(
@@ -150,7 +150,7 @@ def _order(
     """
     fields = ensemble.run("rebalance", {"server_id": row.server_id, "share": share, "close_max": close_max})
     if counts_resumed:
-        row.resumed = None if row.resumed is None or "resumed" not in fields else row.resumed + fields["resumed"]
+        row.resumed += fields["resumed"]
     return fields
 
 
