@@ -9,12 +9,11 @@ from typing import Any
 
 from zkstore.cli.common import terminal
 from zkstore.cli.common.apache_verdict import apache_repair_result, source_words, startup_fields, startup_text
-from zkstore.cli.common.parsing import Parser
+from zkstore.cli.common.parsing import Parser, byte_count
 from zkstore.cli.common.progress import NEW_DIRECTORY_STEPS, VERIFY_STEPS, progress_to_stderr
 from zkstore.cli.common.screen import path_text
 from zkstore.cli.common.verdict import Result, conclude
 from zkstore.cli.inspect.verification import claim_of
-from zkstore.common import sizes
 from zkstore.errors import DirectoryUnusableError, StorageError
 from zkstore.model.paths import text_of
 from zkstore.offline import any_source
@@ -205,13 +204,6 @@ def _walked_text(checked: CheckResult) -> str:
     return f"{log}, {terminal.counted(checked.images, 'tree', 'checkpoints and snapshots')}"
 
 
-def _size(word: str) -> int:
-    try:
-        return sizes.parse(word)
-    except ValueError as error:
-        raise argparse.ArgumentTypeError(f"{error}; write a number of bytes, or one with a unit, such as 4M") from None
-
-
 def _parser() -> Parser:
     parser = Parser(
         "verify",
@@ -228,7 +220,7 @@ def _parser() -> Parser:
     )
     parser.add_argument(
         "--jute-maxbuffer",
-        type=_size,
+        type=byte_count,
         metavar="SIZE",
         help="the jute.maxbuffer of Apache's server, such as 4194304 or 4M (default: Apache's own, 1048575)",
     )

@@ -9,3 +9,8 @@ def first_few[T](items: Sequence[T], count_max: int, text_of: Callable[[T], str]
     if len(items) <= count_max:
         return named
     return f"{named} and {len(items) - count_max:,} more"
+
+
+def first_lines(lines: Sequence[str], count_max: int, rest: str = "and {:,} more") -> list[str]:
+    """Return at most `count_max` lines, and then the line `rest`, filled in with the number of the others."""
+    return [*lines[:count_max], rest.format(len(lines) - count_max)] if len(lines) > count_max else list(lines)

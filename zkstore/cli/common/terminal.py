@@ -13,8 +13,10 @@ from contextlib import contextmanager, suppress
 from typing import IO, Any, Final
 lazy import logging
 
+from zkstore.common.abridging import first_lines
 from zkstore.model import escaping
 
+_WARNINGS_MAX: Final = 20
 _ERASE_LINE: Final = "\r\x1b[K"
 
 RAW_AT_TERMINAL: Final = (
@@ -147,10 +149,7 @@ def on_a_line(text: str, stream: IO[str] | None = None) -> str:
 
 def print_warnings(command: str, messages: Sequence[str]) -> None:
     """Print the first few of a command's warnings on stderr."""
-    shown = list(messages[:20])
-    if len(messages) > len(shown):
-        shown.append(f"and {len(messages) - len(shown):,} more")
-    for message in shown:
+    for message in first_lines(messages, _WARNINGS_MAX):
         print_error(f"zkstore {command}: warning: {message}")
 
 

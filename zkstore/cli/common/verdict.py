@@ -14,10 +14,11 @@ from functools import cache, partial
 from typing import Any, Final, NamedTuple
 
 from zkstore.cli.common import credentials, terminal
+from zkstore.common.abridging import first_lines
 from zkstore.common.system import peak_resident_bytes
 from zkstore.errors import ClientError, ConfigError, ProtocolError, RequestError, StorageError
 from zkstore.offline.inspection.overlay import GUARD
-from zkstore.offline.inspection.report import Finding, Kind, Report, UnprovedError
+from zkstore.offline.inspection.report import Kind, Report, UnprovedError
 lazy from zkstore.server.runtime import memory
 
 _SHOWN_MAX: Final = 20
@@ -118,7 +119,8 @@ def _print_findings(command: str, report: Report, result: Result) -> None:
         _print_report(command, report, final_error=_reason(report))
     elif result.lists_findings:
         terminal.print_warnings(command, report.warnings)
-        lines = [f"{number}. {message}" for number, message in enumerate(_messages(findings, _LISTED_MAX), 1)]
+        messages = first_lines([finding.message for finding in findings], _LISTED_MAX)
+        lines = [f"{number}. {message}" for number, message in enumerate(messages, 1)]
         terminal.print_text("\n".join(["Damage found:", *lines]))
     else:
         _print_report(command, report)
@@ -150,18 +152,13 @@ def _print_verdict(command: str, report: Report, result: Result) -> None:
 def _print_report(command: str, report: Report, final_error: str = "") -> None:
     """Print the warnings and the findings to stderr, except a finding that `final_error` is about to quote there."""
     terminal.print_warnings(command, report.warnings)
-    findings = [finding for finding in report.findings if finding.message not in final_error]
-    for message in _messages(findings, _SHOWN_MAX):
+    messages = [finding.message for finding in report.findings if finding.message not in final_error]
+    for message in first_lines(messages, _SHOWN_MAX):
         terminal.print_error(_prefix(command, report) + message)
 
 
 def _prefix(command: str, report: Report) -> str:
     return f"zkstore {command}: " if report.failures else f"zkstore {command}: warning: "
-
-
-def _messages(findings: list[Finding], count_max: int) -> list[str]:
-    more = [f"and {len(findings) - count_max:,} more"] if len(findings) > count_max else []
-    return [*(finding.message for finding in findings[:count_max]), *more]
 
 
 def _reason(report: Report) -> str:

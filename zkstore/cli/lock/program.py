@@ -234,7 +234,7 @@ def _parser() -> Parser:
         "-w",
         "--wait",
         dest="wait_ms",
-        type=_ms_of,
+        type=lambda word: parsing.seconds(word) * 1000,
         metavar="DURATION",
         help="give up after this long; give a unit, or a number of seconds (default: never)",
     )
@@ -270,16 +270,6 @@ def _parser() -> Parser:
         help="try to connect for longer than -timeout",
     )
     return parser
-
-
-def _ms_of(word: str) -> float:
-    try:
-        seconds = float(word)
-    except ValueError:
-        return parsing.duration(word)
-    if not 0 <= seconds * 1000 < math.inf:
-        raise argparse.ArgumentTypeError(f"{word!r} is not a number of seconds, such as 30 or 0.5")
-    return seconds * 1000
 
 
 def _status_of(word: str) -> int:

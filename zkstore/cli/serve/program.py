@@ -23,6 +23,7 @@ from zkstore.cli.serve import hide_arguments
 from zkstore.cli.serve.flags import parse_flags
 from zkstore.common import failpoints, file_status
 from zkstore.common.clock import wall_ms
+from zkstore.common.exception_groups import leaves
 from zkstore.errors import ConfigError, ZkStoreError
 from zkstore.model.escaping import MESSAGE_CHARACTERS_MAX, shorten
 from zkstore.net.listeners import MissingAddressError
@@ -237,10 +238,8 @@ def _exit_at_once() -> None:
 
 def _log_errors(errors: BaseExceptionGroup[ZkStoreError | PermissionError]) -> int:
     code = 1
-    for error in errors.exceptions:
-        if isinstance(error, BaseExceptionGroup):
-            code = _log_errors(error)
-        elif isinstance(error, PermissionError) and error.filename is not None:
+    for error in leaves(errors):
+        if isinstance(error, PermissionError) and error.filename is not None:
             logger.critical(
                 "%s: %s. Give the server's user access to the parent directories, or choose another path",
                 error.filename,

@@ -17,6 +17,7 @@ from zkstore.client.connect_string import Address
 from zkstore.client.loops import Latch, Loop, release
 from zkstore.client.session import connection
 from zkstore.client.session.connection import ServerConnection, StreamDialler
+from zkstore.common.abridging import first_lines
 from zkstore.errors import ConnectionLossError
 
 NO_ANSWER: Final = "no answer"
@@ -164,9 +165,7 @@ class ServerList:
                 lines.append(f"{name.address}: {common_failure}")
             else:
                 lines += sorted(f"{each}: {failure}" for each, failure in tried.items())
-        if len(lines) > _FAILURES_SHOWN_MAX:
-            lines[_FAILURES_SHOWN_MAX:] = [f"and {len(lines) - _FAILURES_SHOWN_MAX} more"]
-        return "; ".join(lines)
+        return "; ".join(first_lines(lines, _FAILURES_SHOWN_MAX))
 
 
 # --- looking for a server that accepts writes -----------------------------------------------------

@@ -10,6 +10,7 @@ import textwrap
 from typing import Final, NamedTuple
 from xml.etree import ElementTree
 
+from zkstore.common.abridging import first_lines
 from zkstore.testing.requests import IDLE_FAULTS, LASTING_FAULTS
 from zkstore.testing.sweep.cases import Plan, Run, name_of
 from zkstore.testing.sweep.runner import Results
@@ -140,4 +141,4 @@ def _in_full(run: Run, wording: Wording) -> str:
 
 
 def _limited(lines: list[str]) -> list[str]:
-    return lines if len(lines) <= _LISTED_MAX else [*lines[:_LISTED_MAX], f"  and {len(lines) - _LISTED_MAX:,} more"]
+    return first_lines(lines, _LISTED_MAX, "  and {:,} more")
