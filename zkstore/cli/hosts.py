@@ -44,8 +44,7 @@ _TIMEOUT_MS: Final = 30_000
 def main(arguments: list[str]) -> int:
     options = _parse(arguments)
     try:
-        with terminal.quiet_client_log():
-            return trio.run(_run, options)
+        return trio.run(_run, options)
     except (ConfigError, RequestError, ClientError, ProtocolError) as error:
         credentials.print_failure("hosts", error)
         return 1

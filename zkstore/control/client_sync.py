@@ -12,13 +12,13 @@ import trio
 from zkstore.client import connect, internals
 from zkstore.client.connect_string import Address
 from zkstore.control import local_servers
-from zkstore.errors import ConnectionLossError, ZkStoreError
+from zkstore.errors import ZkStoreError
 
 
 def sync_server_of(data_dir: Path, timeout_s: float) -> int | None:
-    """Return the zxid that the directory's server has applied after a sync. Raises TimeoutError if it fails.
+    """Return the zxid that the directory's server has applied after a sync.
 
-    Return None if that server cannot be found from here, or needs TLS or a login.
+    Return None if the sync fails, or if that server cannot be found from here, or needs TLS or a login.
     """
     for server in local_servers.running():
         address = server.client_address(is_secure=False)
@@ -28,9 +28,9 @@ def sync_server_of(data_dir: Path, timeout_s: float) -> int | None:
     return None
 
 
-async def _sync(server: str, timeout_s: float) -> int:
-    with trio.move_on_after(timeout_s), suppress(ConnectionLossError):
+async def _sync(server: str, timeout_s: float) -> int | None:
+    with trio.move_on_after(timeout_s):
         async with connect(server) as client:
             await client.sync()
             return internals.last_zxid_of(client)
-    raise TimeoutError
+    return None

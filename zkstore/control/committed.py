@@ -147,10 +147,7 @@ def _sync(data_dir: Path) -> _SyncResult:
         if has_begun:
             return _SyncResult(failure=NO_QUORUM)
 
-    try:
-        zxid = client_sync.sync_server_of(data_dir, COMMIT_WAIT_S)
-    except TimeoutError:
-        return _SyncResult(failure=_NO_ANSWER)
+    zxid = client_sync.sync_server_of(data_dir, COMMIT_WAIT_S)
     return _SyncResult(failure=_NO_ANSWER) if zxid is None else _SyncResult(zxid)
 
 

@@ -91,15 +91,11 @@ class Shell:
         if result.notice:
             terminal.print_error(result.notice)
         if self.settings.as_json:
-            self.print_value(result.value)
+            terminal.print_json(result.value)
         elif result.raw is not None:
             terminal.print_bytes(result.raw)
         elif result.text is not None:
             terminal.print_text(result.text)
-
-    def print_value(self, value: object) -> None:
-        """Print a value as one line of JSON."""
-        terminal.print_json(value)
 
     def print_error(self, message: str) -> None:
         """Print a message of one or more lines on stderr."""
@@ -110,7 +106,7 @@ class Shell:
     def print_event(self, event: WatchEvent) -> None:
         """Print one watch event."""
         if self.settings.as_json:
-            self.print_value(formatting.event_value(event))
+            terminal.print_json(formatting.event_value(event))
         else:
             terminal.print_text(formatting.event_text(event))
 

@@ -52,7 +52,7 @@ async def _watch(shell: LiveShell, line: CommandLine) -> CommandResult:
 
     def tell(report: Report) -> None:
         if shell.settings.as_json:
-            shell.print_value(formatting.report_value(report, with_data=with_data))
+            terminal.print_json(formatting.report_value(report, with_data=with_data))
         else:
             terminal.print_text(formatting.report_text(report, with_data=with_data))
 
