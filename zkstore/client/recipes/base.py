@@ -4,6 +4,7 @@ import math
 import uuid
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from enum import Enum, auto
 from functools import partial
 from typing import Final
 from weakref import WeakKeyDictionary
@@ -101,6 +102,14 @@ class RecipeBase:
                     await clean_up(self._client, partial(marker.discard, parent))
 
 
+class WriteOutcome(Enum):
+    """What became of a write. It can be unknown only if the reply was lost."""
+
+    DONE = auto()
+    NOT_DONE = auto()
+    UNKNOWN = auto()
+
+
 class CommitMarker:
     """An ephemeral znode that a transaction deletes. If the reply is lost, the znode's absence reveals the commit.
 
@@ -155,16 +164,15 @@ class CommitMarker:
         sends = 0
         refusal = None
 
-        async def attempt() -> bool | None:
-            """Return True if it is committed, False if no sends are left, and None if the outcome is unknown."""
+        async def attempt() -> WriteOutcome:
             nonlocal sends, refusal
             if self.is_in_doubt:
                 outcome = await self._outcome(witness, agrees)
-                if outcome is not False:
+                if outcome is not WriteOutcome.NOT_DONE:
                     return outcome
             self.is_in_doubt = False
             if sends == SENDS_MAX:
-                return False
+                return WriteOutcome.NOT_DONE
 
             sends += 1
             refusal = None
@@ -180,28 +188,28 @@ class CommitMarker:
             except TRANSIENT_REJECTIONS as error:
                 refusal = error
                 raise
-            return True
+            return WriteOutcome.DONE
 
         try:
             outcome = await retry(attempt)
         except RequestError:
             self.is_in_doubt = False
             raise
-        self.is_committed = bool(outcome)
-        self.is_in_doubt = outcome is None
-        if outcome is None:
+        self.is_committed = outcome is WriteOutcome.DONE
+        self.is_in_doubt = outcome is WriteOutcome.UNKNOWN
+        if self.is_in_doubt:
             raise ConnectionLossError(
                 f"a write got no reply, and somebody has deleted {self.path}, which would tell its outcome; "
                 "it was done once or not at all"
             )
-        if not outcome:
+        if not self.is_committed:
             raise refusal or ConnectionLossError(
                 f"a write with {self.path} failed {sends} times in a row, and was not done; "
                 "it may be larger than the server accepts"
             )
 
-    async def _outcome(self, witness: str, agrees: Callable[[Stat | None], object]) -> bool | None:
-        """Return whether the transaction without a reply was committed, or None if that is unknown."""
+    async def _outcome(self, witness: str, agrees: Callable[[Stat | None], object]) -> WriteOutcome:
+        """Find out what became of the transaction that got no reply."""
         stat = None
         version = -1 if self.kept_with is None else self._version
         try:
@@ -214,18 +222,18 @@ class CommitMarker:
         if stat is not None and self.czxid in (0, stat.czxid):
             is_committed = self.kept_with is not None and stat.version == self._version + 2
             self._version = stat.version
-            return is_committed
+            return WriteOutcome.DONE if is_committed else WriteOutcome.NOT_DONE
         if self.kept_with is not None:
-            return None
+            return WriteOutcome.UNKNOWN
 
         # The marker is gone. Check that the transaction has deleted it, and not, say, a recursive delete of its parent.
         with suppress(NoAuthError):  # A writer, such as a queue's producer, may lack the right to read.
             parent = await self.ops.exists(parent_of(self.path))
             if parent is None or parent.czxid > self.czxid:
-                return None
+                return WriteOutcome.UNKNOWN
             if witness and not agrees(await self.ops.exists(witness)):
-                return None
-        return True
+                return WriteOutcome.UNKNOWN
+        return WriteOutcome.DONE
 
 
 class WatchGroup:

@@ -8,7 +8,7 @@ from zkstore.client import extensions, internals
 from zkstore.control.access import rules
 from zkstore.control.access.outcome import Outcome
 from zkstore.control.access.rules import Role, Roles, RoleState, Step
-from zkstore.control.access.stored import ROLES, StoredAcls
+from zkstore.control.access.stored import ROLES, RolesParent, StoredAcls
 from zkstore.control.access.subtrees import missing_role
 from zkstore.errors import ClientError, InvalidAclError, NoAuthError, NodeExistsError
 from zkstore.model import acl as acls
@@ -143,13 +143,13 @@ async def _is_admin_role(stored: StoredAcls, name: str) -> bool:
 
 async def _prepare_creation(stored: StoredAcls, name: str, outcome: Outcome) -> None:
     """Check that the role may be created. Add to `outcome` the ACLs that it will open."""
-    has_roles = await stored.has_roles()
-    if has_roles is False:
+    parent = await stored.roles_parent()
+    if parent is RolesParent.FOREIGN:
         raise ClientError(
             f"{ROLES} was not made by this command, so the roles in it do not count. Find out who made it. If"
             " nobody needs it, delete it with all below it"
         )
-    if has_roles is None or not await stored.ask(stored.server.children, ROLES):
+    if parent is RolesParent.MISSING or not await stored.ask(stored.server.children, ROLES):
         if not await stored.ask(extensions.has_mirrors, internals.sender_of(stored.server)):
             raise ClientError("these servers are like Apache ZooKeeper, which has no roles; grant each by name")
         outcome.notes.append(_FIRST_ROLE)
@@ -167,7 +167,7 @@ async def _create(stored: StoredAcls, name: str, acl: tuple[Acl, ...]) -> bool:
         # One txn makes both. Otherwise somebody could replace the empty parent, where /zookeeper is open.
         transaction = stored.server.transaction()
         await stored.server.sync()
-        if await stored.has_roles() is None:
+        if await stored.roles_parent() is RolesParent.MISSING:
             transaction.create(ROLES, acl=role_acls.ROLES_ACL)
         await stored.write(transaction.create(path, acl=acl).commit())
 

@@ -20,6 +20,7 @@ from zkstore.client.chroot import Chroot
 from zkstore.client.mistakes import AsyncOnly
 from zkstore.client.operations import Operations
 from zkstore.client.parents import make_parents
+from zkstore.client.recipes.base import WriteOutcome
 from zkstore.client.recipes.mirror import Mirror
 from zkstore.client.recipes.mirror_copy import Change, ChangeKind, Znode
 from zkstore.client.recipes.mirror_sources import while_worth_waiting
@@ -512,13 +513,13 @@ class LiveSetting[T](AsyncOnly):
         self._check_writable()
         data, secrets = self._encode(value)
         async with self._writing:
-            is_stored: bool | None = False
-            while is_stored is False:
+            outcome = WriteOutcome.NOT_DONE
+            while outcome is WriteOutcome.NOT_DONE:
                 basis = await self._basis()
                 await self._check_secrets(basis, secrets)
-                is_stored = await self._compare_and_set(basis, data)
+                outcome = await self._compare_and_set(basis, data)
             seen = (*basis.successor, self._mirror.get(self.path))
-            if not is_stored and not any(znode and znode.data == data for znode in seen):
+            if outcome is WriteOutcome.UNKNOWN and not any(znode and znode.data == data for znode in seen):
                 raise self._unknown_outcome("a set")
 
     async def update(self, function: Callable[[T], T]) -> T:
@@ -590,12 +591,13 @@ class LiveSetting[T](AsyncOnly):
         size_bytes = len(self._stored(basis.znode) or b"")
         data, secrets = await compute(size_bytes, partial(self._encode, new, update=update))
         await self._check_secrets(basis, secrets)
-        is_stored = await self._compare_and_set(basis, data)
-        if is_stored is not False:
-            self._warn_of_unknown_keys(update)
-        if is_stored is None:
+        outcome = await self._compare_and_set(basis, data)
+        if outcome is WriteOutcome.NOT_DONE:
+            return False
+        self._warn_of_unknown_keys(update)
+        if outcome is WriteOutcome.UNKNOWN:
             raise self._unknown_outcome("an update")
-        return is_stored
+        return True
 
     def _warn_of_unknown_keys(self, update: Update) -> None:
         if update.dropped:
@@ -632,13 +634,13 @@ class LiveSetting[T](AsyncOnly):
         self._refuse_listing(znode)  # Without its listing, the next push would not know which files are its own.
         return _Basis(znode, self._mirror.zxid, self._successor)
 
-    async def _compare_and_set(self, basis: _Basis, data: bytes) -> bool | None:
-        """Write `data` if the znode is unchanged since `basis`. Returns whether it did, or None if that is unknown."""
+    async def _compare_and_set(self, basis: _Basis, data: bytes) -> WriteOutcome:
+        """Write `data` if the znode is unchanged since `basis`."""
         if self.is_behind:
             await self.sync()
         # Check here too: the server's version check would accept a recreated znode that has reached the same version.
         if basis.successor:
-            return False
+            return WriteOutcome.NOT_DONE
         is_in_doubt = False
         for _ in range(_TRIES_MAX):
             try:
@@ -646,7 +648,7 @@ class LiveSetting[T](AsyncOnly):
                 zxid = await self._write(lease.client, basis.znode, data)
             except BadVersionError, NodeExistsError, NoNodeError:
                 if not is_in_doubt:
-                    return False
+                    return WriteOutcome.NOT_DONE
             except _OUTCOME_UNKNOWN:
                 is_in_doubt = True
                 await anyio.sleep(_PAUSE_S)
@@ -654,15 +656,16 @@ class LiveSetting[T](AsyncOnly):
                 if not await self._mirror._reach(lease, zxid):
                     with suppress(ConnectionLossError):  # The write has succeeded regardless.
                         await self._mirror.sync()
-                return True
+                return WriteOutcome.DONE
             await self.sync()
             if basis.successor:
-                return False if _is_overtaken(basis.znode, basis.successor[0], data) else None
+                is_overtaken = _is_overtaken(basis.znode, basis.successor[0], data)
+                return WriteOutcome.NOT_DONE if is_overtaken else WriteOutcome.UNKNOWN
             # A mirror that is not exact can miss a znode that our write has created and another client has deleted.
             if basis.znode is None and not self._mirror.is_exact:
                 parent = await in_any_session(self._client, lambda ops: retry(lambda: ops.exists(parent_of(self.path))))
                 if parent is not None and parent.pzxid > max(basis.zxid, parent.czxid):
-                    return None
+                    return WriteOutcome.UNKNOWN
         raise ConnectionLossError(
             f"{_TRIES_MAX} tries to write {len(data)} bytes to {self.path} got no reply, and one may still arrive;"
             " check the network, and the server's jute.maxbuffer"
@@ -672,7 +675,8 @@ class LiveSetting[T](AsyncOnly):
         if old is not None:
             return (await ops.set(self.path, data, version=old.stat.version)).mzxid
         try:
-            return (await ops.create_with_stat(self.path, data, acl=self._acl))[1].czxid
+            _, stat = await ops.create_with_stat(self.path, data, acl=self._acl)
+            return stat.czxid
         except NoNodeError:
             await in_any_session(self._client, lambda ops: retry(lambda: make_parents(ops, self.path, self._acl)))
             raise
