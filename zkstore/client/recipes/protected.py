@@ -126,10 +126,10 @@ def why_gone(lease: SessionLease) -> str:
     return "its session ended, or no server answered in time" if lease.is_over else "its znode was deleted"
 
 
-async def children_or_empty(ops: Operations, path: str, watch: OneShotWatch | None = None) -> list[str]:
+async def children_or_empty(ops: Operations, path: str) -> list[str]:
     """Return the children's names, or [] if the parent is missing, since a container may vanish at any time."""
     try:
-        return await retry(partial(ops.children, path, watch=watch))
+        return await retry(partial(ops.children, path))
     except NoNodeError:
         return []
 

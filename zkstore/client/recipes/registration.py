@@ -42,6 +42,7 @@ from zkstore.errors import (
     ZkStoreError,
 )
 from zkstore.model.acl import OPEN_ACL, Acl
+from zkstore.model.integers import hex_text
 from zkstore.model.stat import Stat
 from zkstore.model.text_paths import child_of, parent_of
 
@@ -262,9 +263,8 @@ class Registration(AsyncOnly):
 
     def _name_taken_error(self) -> NodeExistsError:
         error = NodeExistsError(self._path)
-        # `% 2**64` shows the signed session id as unsigned, as servers print it.
         holder = (
-            f"the session {self._other_owner % 2**64:#x} holds it" if self._other_owner else "it is a persistent znode"
+            f"the session {hex_text(self._other_owner)} holds it" if self._other_owner else "it is a persistent znode"
         )
         error.add_note(f"{holder}; register another name")
         return error
@@ -351,7 +351,7 @@ class Registration(AsyncOnly):
             if not self._other_owner:
                 raise self._name_taken_error()
             if self._other_owner != other_owner and self._timeout_ms != 0:
-                _log.warning("waiting for %s, which the session %#x holds", self._path, self._other_owner % 2**64)
+                _log.warning("waiting for %s, which the session %s holds", self._path, hex_text(self._other_owner))
             return True
 
         self._czxid = stat.czxid
