@@ -21,13 +21,13 @@ import sys
 import sysconfig
 import tempfile
 import time
-import tomllib
 import traceback
 from collections.abc import Mapping
 from contextlib import suppress
 from importlib import import_module, util
 from pathlib import Path
 from typing import Any, Final, NoReturn
+lazy import tomllib
 
 from zkstore import native
 from zkstore.common import system
