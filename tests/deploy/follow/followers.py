@@ -31,7 +31,7 @@ def quick_retries(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("PATIENCE_S", "WAIT_S_MIN"):
         monkeypatch.setattr(probation, name, 1000)
     monkeypatch.setattr(probation, "WAIT_S_MAX", 2000)
-    monkeypatch.setattr(probation, "TRY_SHARE", 0)
+    monkeypatch.setattr(probation, "PATIENCE_FACTOR_MAX", 1)
     monkeypatch.setattr(mirror_sources, "_ACL_INTERVAL_S", 0.05)
 
 

@@ -162,7 +162,7 @@ def stays_s(host, value):
 @pytest.mark.parametrize(
     ("bad", "waits_on", "first_s", "tries", "tries_s"),
     [
-        ({"bad"}, "good", [10, 20, 40, 80, 160, 320], "bad", [4, 4, 4, 5, 9, 17, 24, 24]),
+        ({"bad"}, "good", [10, 20, 40, 80, 160, 320], "bad", [4, 4, 7, 4, 13, 4, 7, 4]),
         ({"bad", "good"}, "bad", [90, 180, 360], "good", [4] * 8),
     ],
 )
@@ -185,13 +185,41 @@ def test_a_good_edit_restarts_a_slow_service_only_three_times(start_s):
     assert host.write("better", seconds=1000) == ["better", "good", "better"]
 
 
-def test_an_edit_that_slows_the_start_passes_in_the_end():
+@pytest.mark.parametrize(("start_s", "within_s"), [(10, 400), (20, 3600), (45, 4 * 3600), (300, 33 * 3600)])
+def test_an_edit_that_slows_the_start_passes_in_the_end(start_s, within_s):
     host = Host()
     host.write("better", seconds=0)
-    for _ in range(2000):
-        host.start_s = 20 if host.probation.fallback is None else 0
+    for _ in range(within_s):
+        host.start_s = start_s if host.probation.fallback is None else 0
         host.wait(1)
     assert host.probation.good == host.path
+
+
+def test_a_bad_edit_that_nobody_corrects_breaks_a_host_for_less_than_three_percent_of_two_days():
+    host = Host()
+    host.write("bad", seconds=48 * 3600)
+    assert sum(stays_s(host, "bad")) < 0.03 * 48 * 3600
+
+
+def host_in_a_long_retry():
+    host = Host()
+    host.write("bad")
+    while host.loads.count("bad") <= 16:
+        host.wait(1)
+    assert host.wait(10) == []
+    return host
+
+
+def test_a_second_bad_edit_cuts_a_long_retry_short():
+    host = host_in_a_long_retry()
+    host.bad.add("worse")
+    assert host.write("worse") == ["worse", "good"]
+
+
+def test_a_trial_cuts_a_long_retry_short():
+    host = host_in_a_long_retry()
+    host.probation.postpone_edit(host.now_s)
+    assert host.wait() == ["good"]
 
 
 def test_hosts_do_not_try_an_edit_again_in_step():
@@ -204,12 +232,13 @@ def test_hosts_do_not_try_an_edit_again_in_step():
 def test_a_short_outage_never_leaves_a_host_on_a_bad_edit_for_long():
     host = Host()
     host.write("bad", seconds=5000)
+    earlier = len(stays_s(host, "bad"))
     for _ in range(10):
         host.bad.add("good")
         host.wait(8)
         host.bad.remove("good")
         host.wait(100)
-    assert 10 <= max(stays_s(host, "bad")) <= 24
+    assert 10 <= max(stays_s(host, "bad")[earlier:]) <= 24
 
 
 def test_blips_on_the_good_files_do_not_put_off_the_next_try():
