@@ -23,7 +23,7 @@ from zkstore.model.watches import EventType
 pytestmark = [pytest.mark.interop, pytest.mark.thorough]
 
 CLI_MT = Path("/usr/lib/zookeeper/bin/cli_mt")
-NODE_PACKAGE = "node-zookeeper-client@1.1.3"
+NODE_PACKAGE = "node-zookeeper-client@1.2.1"
 NODE_PROGRAM = Path(__file__).with_name("node_client.js")
 AIOZK_PROGRAM = Path(__file__).with_name("aiozk_client.py")
 
