@@ -7,7 +7,7 @@ source .ci/install.sh
 once_per_release="browsers python-alone chart newest debian"
 
 # These take hours, or need other systems.
-only_long="operator migration faults endurance mutants clickhouse"
+only_long="operator migration endurance mutants clickhouse"
 
 # These read the README or the manual, so they run again after a change to prose alone.
 reading_prose="change slow manual systemd browsers operator migration chart debian"
@@ -222,9 +222,6 @@ stage_migration() {
     stories=$(.venv/bin/python -c 'from tests.migration.mistakes import STORIES; print(len(STORIES))')
     TESTS_MIGRATION_SEEDS=$first_seed:$((first_seed + $(size 2 $stories))) test_part migration -n0
 }
-
-# the table of faults beside Apache ZooKeeper and the last release
-stage_faults() { prepare; tool test-ensemble --load comparison --json "build/release/$commit/faults.json"; }
 
 # 20 minutes of writes, in which latency, memory and disk use stay flat, and an ensemble's memory over a month's work
 stage_endurance() {

@@ -1,7 +1,4 @@
-"""Real clients under load notice no change of leader, as long as their own server stays in the quorum.
-
-`python -m tools test-ensemble --load comparison` measures what the other clients suffer. One of its faults runs here.
-"""
+"""Real clients under load notice no change of leader, as long as their own server stays in the quorum."""
 
 import ctypes.util
 import signal
@@ -21,12 +18,7 @@ from tests.interop.steady_clients import SteadyClient, connect_all
 from tests.trials import missing, require
 from tests.waiting import DEADLINE_MS, wait_until
 from tools.bench.delays import Delays
-from tools.crash.comparison import libraries
-from tools.crash.comparison.check import run_all
-from tools.crash.comparison.clients import DEAD, LATE, LOST, OVERLAP, RELEASE, STRANDED, WAIT
-from tools.crash.comparison.load import Timing
 from tools.crash.nemesis.network import Namespaces
-from tools.harness.servers import under_test
 from tools.harness.servers.ensemble import EnsembleServer, RealEnsemble
 
 pytestmark = [pytest.mark.interop, pytest.mark.heavy, pytest.mark.first]
@@ -139,20 +131,3 @@ def test_clients_stay_connected_each_write_happens_once_and_each_watch_fires(
         for kind in islice(cycle(KINDS), changes):
             change_leader(ensemble, pool, clients, kind)
         assert [each for server in ensemble.servers.values() for each in server.tracebacks()] == []
-
-
-def test_after_a_frozen_leader_the_living_keep_their_locks_and_the_dead_leave_nothing(tmp_path: Path) -> None:
-    """The sessions outlast the fault by far, so that a busy machine cannot change the outcome."""
-    if cures := libraries.missing():
-        missing("; ".join(cures.values()))
-    (results,) = run_all([under_test.zkstore()], ["leader-frozen"], Timing(1000, (20_000,)), 1, tmp_path)
-    assert results.failures == {}
-    suffered = results.suffered["leader-frozen"]
-    live = {client: values for client, values in suffered.items() if client.library in libraries.NAMES}
-    dead = {client: values for client, values in suffered.items() if client.library == DEAD}
-    assert {client.library for client in live} == set(libraries.NAMES)
-    assert [client for client, values in live.items() if values[LOST] or values[OVERLAP]] == []
-    assert max(values[WAIT] for values in live.values()) > 1, "no client has felt the fault"
-    assert [client for client, values in suffered.items() if values.get(STRANDED)] == []
-    assert [client for client, values in dead.items() if values[LATE] and not client.place] == []
-    assert max(values[RELEASE] for values in dead.values()) < 40, "a dead client has kept its lock"

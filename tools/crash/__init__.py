@@ -3,7 +3,6 @@
 ensemble_cli `python -m tools test-ensemble`, which describes the loads
 loads        runs one case with its load, and keeps the data if it fails
 nemesis/     the one runner of faults on real servers, with its loads of recording clients
-comparison/  its load of real clients, beside Apache ZooKeeper and the last release
 torture/     its load of the client's recipes
 powercut/    recovery from the disk images that a power cut can leave
 failpoints/  triggers each failpoint in turn

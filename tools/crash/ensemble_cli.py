@@ -6,7 +6,6 @@
     python -m tools test-ensemble --load crashes --minutes 10 --parallel 2 --picture timeline.svg
     python -m tools test-ensemble --load upgrades --rounds 12
     python -m tools test-ensemble --load recipes --seed 0 --turns 10000
-    python -m tools test-ensemble --load comparison --kinds leader-killed
 
 The loads, each of which shows its own flags with --load NAME --help:
 
@@ -14,7 +13,6 @@ The loads, each of which shows its own flags with --load NAME --help:
     crashes     the same clients, but faster, and one server that is killed again and again
     upgrades    the same clients, while servers roll from the last release and back; a long stall fails too
     recipes     worker processes use the client's recipes, and suffer faults themselves
-    comparison  other client libraries suffer the same faults on this code, on Apache and on the last release
 
 A seed determines the clients and the faults, which are printed as they happen. Timing depends on the machine, so a seed
 does not reproduce a run exactly. Each seed gets new servers. After a failure their data and logs are kept, and the
@@ -39,7 +37,6 @@ from pathlib import Path
 from random import Random
 from typing import Final
 
-from tools.crash.comparison import check as comparison
 from tools.crash.loads import run_and_keep
 from tools.crash.nemesis import report
 from tools.crash.nemesis.case import NemesisCase, read_case
@@ -59,7 +56,6 @@ _USUAL_CASES: Final = {
     "upgrades": UPGRADES,
     "recipes": recipes.USUAL,
 }
-_COMPARISON: Final = "comparison"
 _LOCAL, _UPGRADING = 0.2, 0.8
 
 
@@ -68,7 +64,7 @@ def main(arguments: Sequence[str]) -> int:
     options = _options(arguments)
     clean_up_on_sigterm()
     try:
-        return comparison.compare(options) if options.load == _COMPARISON else _run_cases(options)
+        return _run_cases(options)
     except (ConfigError, NoHistoryError, ParallelRunsError) as error:
         print(f"nemesis: {error}", file=sys.stderr)
         return 1 if isinstance(error, ParallelRunsError) else 2
@@ -77,19 +73,14 @@ def main(arguments: Sequence[str]) -> int:
 def _options(arguments: Sequence[str]) -> argparse.Namespace:
     """Parse the flags of the chosen load. One that is named after a field of `NemesisCase` sets that field."""
     chooser = argparse.ArgumentParser(add_help=False)
-    chooser.add_argument("--load", choices=(*_USUAL_CASES, _COMPARISON), default="history", help="(default history)")
+    chooser.add_argument("--load", choices=_USUAL_CASES, default="history", help="(default history)")
     load = chooser.parse_known_args(arguments)[0].load
     parser = argparse.ArgumentParser(
-        description=comparison.__doc__ if load == _COMPARISON else __doc__,
+        description=__doc__,
         formatter_class=argparse.RawDescriptionHelpFormatter,
         parents=[chooser],
     )
-    add = parser.add_argument
-    add("--json", type=Path, metavar="FILE", help="write all figures to this file")
-    if load == _COMPARISON:
-        comparison.add_flags(parser)
-    else:
-        _add_flags(parser, load)
+    _add_flags(parser, load)
     options = parser.parse_args(arguments)
     for file in (options.json, getattr(options, "picture", None)):
         if file and not file.parent.is_dir():
@@ -99,6 +90,7 @@ def _options(arguments: Sequence[str]) -> argparse.Namespace:
 
 def _add_flags(parser: argparse.ArgumentParser, load: str) -> None:
     add, usual = parser.add_argument, _USUAL_CASES[load]
+    add("--json", type=Path, metavar="FILE", help="write all figures to this file")
     amount = parser.add_mutually_exclusive_group().add_argument
     amount("--minutes", type=float, default=1, metavar="M", help="run seeds for this long, at least one (default 1)")
     amount("--seed", type=int, metavar="S", help="run this seed only")

@@ -104,7 +104,6 @@ def test_at_least_one_seed_is_run_however_short_the_time(play: Callable[[bool], 
         "--load=recipes --kinds=",
         "--load=recipes --styles=tornado",
         "--load=recipes --turns=0",
-        "--load=comparison --kinds=kill",
     ],
 )
 def test_a_flag_that_the_load_cannot_follow_is_named(flags: str, capsys: pytest.CaptureFixture[str]) -> None:

@@ -4,11 +4,10 @@
     runner           starts the servers, injects faults, and has a load work and check
     parallel_runs    runs in processes of their own
     history_load     the recording clients; the loads `history` and `crashes`
-    rolling_upgrade  the load `upgrades`; the other two are in `torture` and `comparison`
+    rolling_upgrade  the load `upgrades`; the load `recipes` is in `torture`
     fault_injection  executes the faults of the table in `harness.real_runs.faults`
-    program_server   a server of Apache, of a release or of this checkout
+    program_server   a server of Apache or of this checkout
     network          network namespaces in which packets can be dropped
-    distance         long and narrow paths in that network
     disk             disks that fill up, lose power, slow down or get corrupted
     sandbox          sets up the network and disks of a run, as far as this machine allows
     reconfig_client  the client that changes the membership

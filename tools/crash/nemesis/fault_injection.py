@@ -8,7 +8,6 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
-from tools.crash.nemesis import distance
 from tools.crash.nemesis.disk import SlowSyncs
 from tools.crash.nemesis.network import CLIENTS, Namespaces
 from tools.crash.nemesis.reconfig_client import OBSERVER, VOTER, ReconfigClient
@@ -22,7 +21,6 @@ from tools.harness.real_runs.faults import (
     ClockStep,
     CrashPoint,
     Damage,
-    Distant,
     Fault,
     Full,
     Isolate,
@@ -359,13 +357,6 @@ class FaultInjector:
             return []
         if isinstance(fault, Split):
             self._drop_packets(fault.one, {fault.other}, fault.way, fault.for_ms)
-            return []
-        if isinstance(fault, Distant):
-            peers = [peer for peer in self._ensemble.servers if peer != fault.server]
-            slowed = self._undo.enter_context(ExitStack())
-            delay_s, byte_s = fault.delay_ms / 1000, fault.byte_us / 1e6
-            slowed.enter_context(distance.slowed(self._network, fault.server, peers, delay_s, byte_s))
-            self._context.until(fault.for_ms, slowed.close)
             return []
         if isinstance(fault, Visit):
             return self._add_spare(fault.for_ms)

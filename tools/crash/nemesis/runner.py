@@ -108,10 +108,6 @@ class Runner:
         """Inject faults now, and wait until they are over. This is for loads whose clients run under trio."""
         for fault in faults:
             self.injector.inject(fault)
-        await self.wait_until_calm()
-
-    async def wait_until_calm(self) -> None:
-        """Run the injector's timers until all faults are over."""
         sockets = self.context.sockets
         while not self.injector.is_calm:
             await trio.sleep(_TIMERS_EVERY_S)

@@ -146,19 +146,6 @@ class Slow(NamedTuple):
     kbit_s: int
 
 
-class Distant(NamedTuple):
-    """Each packet between a server and its peers takes `delay_ms` longer, and each of its bytes `byte_us`.
-
-    The server is named by its id, and need not run. Two of these faults cannot overlap, so no plan draws them.
-    """
-
-    at_ms: int
-    server: int
-    for_ms: int
-    delay_ms: int
-    byte_us: float
-
-
 class Full(NamedTuple):
     """The last server's small disk is full."""
 
@@ -221,7 +208,6 @@ ServerFault = (
     | Split
     | Flap
     | Slow
-    | Distant
     | Full
     | SlowDisk
     | ClockStep
