@@ -42,7 +42,8 @@ async def subtrees[T](
 ) -> AsyncGenerator[tuple[str, T]]:
     """Walk some znodes and their wanted descendants, level by level.
 
-    `ask` returns a znode's value and the names of its children, or None if the znode is gone.
+    `ask` returns a znode's value and the names of its children, or None if the znode is gone. `is_wanted` is asked
+    about a path once the caller has got the whole level above it.
     """
     level = tops
     while level:

@@ -24,11 +24,12 @@ from zkstore.model.acl import OPEN_ACL, READ
 from zkstore.model.escaping import escape_line, is_text
 from zkstore.model.paths import ROOT, is_reserved
 from zkstore.model.public import public_perms
-from zkstore.model.text_paths import child_of
+from zkstore.model.text_paths import child_of, split
 lazy from zkstore.cli.shell import recursive_writes, tree_data
 lazy from zkstore.client import internals
 
 _RECURSIVE: Final = ("-r", "-R")
+_ANY_DEPTH: Final = 1 << 30  # deeper than any tree
 LISTS_AT_ONCE: Final = 100
 """How many listings are pipelined, so that they share one round trip to a distant server."""
 
@@ -152,13 +153,7 @@ async def subtree(
     be left out. Raises NoNodeError if `path` does not exist, and NoAuthError if a znode's children may not be listed.
     If `closed` is given, a znode below `path` that may not be listed is appended to `closed`, and raises no error.
     """
-    below: dict[str, list[str]] = {}
-    level = {path: await client.children(path, watch=watch)}
-    while level:
-        for parent, names in level.items():
-            below[parent] = [child_of(parent, name) for name in names]
-        children = [child for parent in level for child in below[parent]]
-        level = await children_of_each(client, children, watch=watch, closed=closed)
+    below = await _walk(client, path, _ANY_DEPTH, watch=watch, closed=closed)
     paths = [path]
     rest = [path]
     while rest:
@@ -166,6 +161,20 @@ async def subtree(
         paths += children
         rest += reversed(children)
     return paths
+
+
+async def _walk(
+    client: Operations, top: str, depth: int, *, watch: EventReceiver | None = None, closed: list[str] | None
+) -> dict[str, list[str]]:
+    """Return the children's paths by their parent, for `depth` levels from `top` down. See `subtree` for the rest."""
+    below: dict[str, list[str]] = {}
+    level = {top: await client.children(top, watch=watch)}
+    while level and depth:
+        below |= {parent: [child_of(parent, name) for name in names] for parent, names in level.items()}
+        depth -= 1
+        children = [child for parent in level for child in below[parent]]
+        level = await children_of_each(client, children, watch=watch, closed=closed) if depth else {}
+    return below
 
 
 async def children_of_each(
@@ -249,7 +258,7 @@ async def _delete_at_once(shell: Shell, top: str) -> int | None:
 
 async def _tree(shell: Shell, line: CommandLine) -> CommandResult:
     path = check_path(line.word(0, "/"))
-    depth = line.number("--depth", 1 << 30)  # The default is deeper than any tree.
+    depth = line.number("--depth", _ANY_DEPTH)
     if depth < 0:
         raise UsageError("--depth takes a number from 0 up")
     if "--data" in line.flags:
@@ -258,16 +267,10 @@ async def _tree(shell: Shell, line: CommandLine) -> CommandResult:
     root: dict[str, formatting.DrawnTree] = {}
     closed: list[str] = []
     drawn = {path: root}
-    level = {path: await shell.client.children(path)}
-    while level and depth:
-        below: dict[str, dict[str, formatting.DrawnTree]] = {}
-        for parent, names in level.items():
-            for name in names:
-                drawn[parent][name] = below[child_of(parent, name)] = {}
-        depth -= 1
-        drawn = below
-        if depth:
-            level = await children_of_each(shell.client, list(below), closed=closed)
+    for parent, children in (await _walk(shell.client, path, depth, closed=closed)).items():
+        for child in children:
+            _, name = split(child)
+            drawn[parent][name] = drawn[child] = {}
     text = "\n".join(formatting.tree_lines(path, root))
     return CommandResult(text, {path: root}, failure=formatting.refusals(closed))
 

@@ -2,7 +2,6 @@
 
 from collections.abc import Callable
 from contextlib import aclosing
-from functools import partial
 from typing import Final
 
 from zkstore import errors
@@ -30,16 +29,19 @@ async def read(client: Client, tree: PushedTree, needs_children: Callable[[str],
         return
     except errors.NoAuthError:
         raise errors.ClientError(f"you may not read {tree.top}; log in as a user of its ACL") from None
-    level = [tree.top]
-    while parents := [path for path in level if tree.znodes[path].stat.num_children and needs_children(path)]:
-        tree.opened += parents
-        level = []
-        async with aclosing(pipelining.pipelined(parents, partial(_children, client))) as answers:
-            async for _, children in answers:
+
+    async def visit(parent: str) -> tuple[dict[str, Znode | None], list[str]]:
+        children = await _children(client, parent)
+        return children, [
+            path.rpartition("/")[2] for path, znode in children.items() if znode and znode.stat.num_children
+        ]
+
+    if tree.znodes[tree.top].stat.num_children and needs_children(tree.top):
+        async with aclosing(pipelining.subtrees([tree.top], visit, needs_children)) as answers:
+            async for parent, children in answers:
+                tree.opened.append(parent)
                 for path, znode in children.items():
                     tree.add(path, znode)
-                    if znode is not None:
-                        level.append(path)
 
 
 def is_reserved(client: Client, path: str) -> bool:
