@@ -25,14 +25,12 @@ from tests.interop.ensemble import Ensemble
 from tests.interop.processes import ServerProcess
 from tests.waiting import DEADLINE_MS, until, wait_until
 from tools.bench import programs
+from tools.harness import old_releases
 from zkstore.client import connect
 from zkstore.deploy.formats.reports import Verdict
 from zkstore.deploy.formats.trials import TrialStep
 
 pytestmark = pytest.mark.heavy
-
-_RELEASE_0_11_0 = "3ff02fdb"
-_RELEASE_0_12_0 = "62caa91b"
 
 
 @pytest.fixture
@@ -196,27 +194,23 @@ def test_forget_erases_from_every_server_what_passed_and_failed_trials_have_offe
 
 
 @with_nginx
-def test_a_follower_of_0_11_0_and_one_without_a_group_get_only_the_commit(fleet, released_code):
-    released = programs.environment_for(released_code(_RELEASE_0_11_0))
-    old = NginxHost(fleet, "old", "/shop/app", env=released)
+def test_a_follower_without_a_group_gets_only_the_commit(fleet):
     silent = NginxHost(fleet, "silent", "/shop/app", report=())
-    all_serve([old, silent], "v1")
-    (report,) = wait_until(lambda: [each for each in fleet.reports() if each.zxid])
-    assert not report.id, "that is not the released follower"
+    all_serve([silent], "v1")
     followers = fleet.follow(1)
 
     push, first = held_in_first_wave(fleet, followers, "broken")
     all_serve([first], "broken")
-    all_serve([old, silent], "v1")
+    all_serve([silent], "v1")
     first.release()
     push.ends(1, "1 host went back")
-    fleet.push({"site.conf": "v2"}, "--wait", "2").ends(0, "checking on 1 host", "applied by 2")
-    all_serve([first, old, silent], "v2")
-    assert old.ran == silent.ran == ["v1", "v2"]
+    fleet.push({"site.conf": "v2"}).ends(0, "checking on 1 host", "applied by 1")
+    all_serve([first, silent], "v2")
+    assert silent.ran == ["v1", "v2"]
 
 
-def test_a_follower_and_a_program_of_0_12_0_take_part_in_a_trial(fleet, released_code, hosts, chroot):
-    released = programs.environment_for(released_code(_RELEASE_0_12_0))
+def test_a_follower_and_a_program_of_the_previous_release_take_part_in_a_trial(fleet, released_code, hosts, chroot):
+    released = programs.environment_for(released_code(old_releases.RELEASES[-1]))
     fleet.push({"workers": "4"}).ends(0)
     old = Host(fleet, "old", "/shop/app", env=released, then="! grep -q bad live/site.conf")
     source = f"""

@@ -295,7 +295,9 @@ def test_an_edit_of_a_shared_file_is_kept_but_reaches_no_later_version(
         assert ((edited / "d/a").read_text(), later[0].exists(), versions.current_files()) == ("mine", False, FILES)
 
 
-def test_a_version_that_stays_loses_the_digest_in_its_name(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_versions_with_their_digests_in_their_names_are_read_and_replaced(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(versions_, "_KEEP_NS", 0)
     home, digest = tmp_path / ".live.zkstore", copies.digest(FILES)
     home.mkdir()
@@ -307,7 +309,9 @@ def test_a_version_that_stays_loses_the_digest_in_its_name(tmp_path: Path, monke
         assert (versions.current_files(), versions.is_in_place(FILES)) == (FILES, False)
         switch(versions, FILES)
         versions.clean(print)
-        assert [len(list(home.glob(glob))) for glob in (f"*{digest}", "1-*/notes", "2-*", "3-*/d/a")] == [0, 1, 0, 1]
+        assert digest not in str((tmp_path / "live").readlink())
+        assert stat.S_IMODE(home.stat().st_mode) == 0o700, "only the files' readers see the other names"
+        assert [len(list(home.glob(glob))) for glob in ("1-*/notes", "2-*", "3-*/d/a")] == [1, 0, 1]
         switch(versions, FILES)
         versions.clean(print)
         assert [len(list(home.glob(glob))) for glob in ("1-*/notes", "3-*")] == [1, 0]

@@ -15,7 +15,7 @@ that does not match its digest was changed by somebody else, and is never delete
 their equal files, so an edit in place changes each version that has the file, but none that is made afterwards.
 
 Until 0.11.0, the digest stood in the place of RANDOM, where every user could read it from the link. Such a version
-has no `.digest`. A follower's folder may still hold one, so it is read, and renamed if it stays.
+has no `.digest`. A follower's folder may still hold one, so it is read, and written again if it is live.
 """
 
 import fcntl
@@ -153,7 +153,7 @@ class Versions:
             and self._has_lock()
             and file_status.is_dir(current)
             and any(current.iterdir())
-            and not _has_digest_in_name(current)
+            and file_status.exists(_digest_file(current))
             and self._layout.shows(_top_names(files))
         )
 
@@ -186,7 +186,7 @@ class Versions:
             with ThreadPoolExecutor(_SYNC_THREADS_MAX) as threads:
                 list(threads.map(_sync_each, batched(unsynced, _SYNCS_PER_TASK, strict=False)))
             time_ns = max([time.time_ns(), *(_time_ns(each) + 1 for each in self._all()[-1:])])
-            return self._name(staged, f"{time_ns}-{self._mode:03o}", copies.digest(files))
+            return self._name(staged, time_ns, copies.digest(files))
         finally:
             copies.delete(staged)
 
@@ -208,13 +208,13 @@ class Versions:
         self.delete_scratch()
         return current
 
-    def _name(self, copy: Path, time_and_mode: str, digest: str) -> Path:
+    def _name(self, copy: Path, time_ns: int, digest: str) -> Path:
         """Store the digest of a copy, and then give it the name of a version."""
-        version = self._home / f"{time_and_mode}-{secrets.token_hex(16)}"
+        version = self._home / f"{time_ns}-{self._mode:03o}-{secrets.token_hex(16)}"
         try:
             with open(_digest_file(version), "x", opener=owner_only_opener, encoding="ascii") as file:
                 # A reader of the files learns nothing from it, and may want to copy the whole folder.
-                os.fchmod(file.fileno(), 0o600 | _mode_of(version) & 0o044)
+                os.fchmod(file.fileno(), 0o600 | self._mode & 0o044)
                 file.write(digest)
             sync_file(_digest_file(version))
             return copy.rename(version)
@@ -281,22 +281,17 @@ class Versions:
         versions = self._all()
         in_use = self.way_back(), self.current()  # In this order, a host that goes back meanwhile loses nothing.
         newest_two = versions[-2:]
-        kept = {self._previous, *newest_two, *self._changed}
+        kept = {*in_use, self._previous, *newest_two, *self._changed}
         self._delete_strays(versions)
         for version, successor in pairwise(versions):
-            if version in in_use:
+            if version in kept:
                 continue
-            if version in kept and not _has_digest_in_name(version):
-                continue  # It needs neither deleting nor renaming.
             unused_ns = self._left_ns.get(version, _time_ns(successor))  # A host may have gone back to it since.
             if (left_ns := unused_ns + _KEEP_NS - time.time_ns()) > 0:
                 return left_ns / 1e9
             self._left_ns.pop(version, None)
             try:
-                if version in kept:
-                    self._hide_digest(version)
-                else:
-                    self._delete_unless_changed(version, say)
+                self._delete_unless_changed(version, say)
             except OSError as error:  # The others must still go, since they may hold old secrets.
                 if version not in self._stuck:
                     say(f"the old version {version} stays for now: {error.strerror or error}")
@@ -312,19 +307,8 @@ class Versions:
             _digest_file(version).unlink(missing_ok=True)
             mark.unlink()
         else:
-            changed = self._hide_digest(version)
-            self._changed.add(changed)
-            say(f"the old version {changed} stays, because somebody has changed it; delete it when you are done")
-
-    def _hide_digest(self, version: Path) -> Path:
-        """Rename a version that stays, if its name holds its digest. A program that has it open keeps its files."""
-        if not _has_digest_in_name(version):
-            return version
-        time_and_mode, _, digest = version.name.rpartition("-")
-        renamed = self._name(version, time_and_mode, digest)
-        if self._previous == version:
-            self._previous = renamed
-        return renamed
+            self._changed.add(version)
+            say(f"the old version {version} stays, because somebody has changed it; delete it when you are done")
 
     def _delete_strays(self, versions: list[Path]) -> None:
         """Delete the digests and marks of versions that are gone. One newer than all may be getting its name."""
@@ -356,11 +340,6 @@ def _top_names(files: Files) -> set[str]:
 
 def _digest_file(version: Path) -> Path:
     return version.with_suffix(_DIGEST)
-
-
-def _has_digest_in_name(version: Path) -> bool:
-    """Return whether a version is named as 0.11.0 named them, which shows its digest to every user."""
-    return not file_status.exists(_digest_file(version))
 
 
 def _digest_of(version: Path) -> str:

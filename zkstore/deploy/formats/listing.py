@@ -108,8 +108,8 @@ def is_digest(mark: str) -> bool:
 
 def encode_version_2(marks: Mapping[str, str], header: Header) -> bytes:
     """Return the listing of a folder with these names. No znode's name has a line feed or a tab."""
-    # The trial of a pusher of 0.12.0 sets a listing without names unchanged. A header would then no longer match, and
-    # the next push would be refused as if after an undo.
+    # No push rewrites an empty folder's listing, so a label or a group in it would go stale. And a server of 0.13.0
+    # knows a trial's rewrite of it only by these bytes.
     if not marks and header.wait is None:
         return encode(())
     header = header._replace(minor=None if header.wait is None else _MINOR)
