@@ -1,15 +1,21 @@
-"""Finds the pushes that run a trial or wait for one, from outside their queue. `push --at-once` also stops them."""
+"""What a push does about earlier ones from outside their queue: find them, stop them, or outdate a stopped one."""
 
+from collections.abc import Callable
 from contextlib import suppress
-from typing import NamedTuple
+from typing import Final, NamedTuple
+
+import anyio
 
 from zkstore import errors
 from zkstore.client import internals, report_reading
 from zkstore.client.client import Client
 from zkstore.deploy.formats import trials
 from zkstore.deploy.formats.trials import Record
-from zkstore.deploy.push.push_sender import Push
+from zkstore.deploy.push.push_sender import Prepared, Push
+from zkstore.deploy.trial.trial_znodes import TrialZnodes
 from zkstore.model.text_paths import is_within
+
+_OUTDATING_S: Final = 2.0
 
 
 class EarlierPush(NamedTuple):
@@ -58,3 +64,16 @@ async def stop(client: Client, earlier: EarlierPush) -> None:
     for path in earlier.znodes:
         with suppress(errors.NoNodeError):
             await client.retry(client.delete, path)
+
+
+async def outdate_stopped(new_client: Callable[[], Client], push: Push, written: Prepared, group: str) -> None:
+    """If a push has written nothing, queue for a moment, so that history no longer has a stopped push as the last.
+
+    `history.stopped_pushes.has_later_push` finds that in the log. It is not needed while a push has written the newest
+    listing, and is never worth an error.
+    """
+    written_zxid, pushed_zxid = written.tree.versions.last_zxids(push.top)
+    if written_zxid > pushed_zxid and not (written.plan.writes or written.plan.is_refused):
+        with anyio.move_on_after(_OUTDATING_S), suppress(errors.ClientError, errors.RequestError):
+            async with new_client() as own:
+                await TrialZnodes(await own.session_lease(), group, push.top).join_queue(push.stamp.label)

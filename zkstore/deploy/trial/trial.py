@@ -31,7 +31,6 @@ from zkstore.client.retrying import SESSION_ERRORS, TRANSIENT_ERRORS
 from zkstore.client.session_lease import SessionLease
 from zkstore.deploy.formats import trial_listing, trials
 from zkstore.deploy.formats.fleets import Fleet
-from zkstore.deploy.formats.pushed_versions import Listings
 from zkstore.deploy.formats.reports import WENT_BACK, Report
 from zkstore.deploy.formats.trials import Change, Record, TrialStep
 from zkstore.deploy.push import push_sender
@@ -245,21 +244,22 @@ class Trial:
             must_queue = await self._open_group(first)
         if not must_queue:
             prepared = await self._write_unqueued()
-            await self._leave_trace(prepared)
+            if self._group_path:
+                await earlier_pushes.outdate_stopped(self._new_client, self._push, prepared, self._group_path)
             return prepared
         self._znodes = TrialZnodes(await self._open_session(), self._group_path, self._push.top)
+        planned = await self._queue_and_try()
+        return planned if planned.plan.is_refused else await self._commit(planned)
+
+    async def _queue_and_try(self) -> Prepared:
+        """Do all that the end of the trial's session cuts short. A commit that was sent must be seen through."""
         with self._znodes.while_alive(), suppress(*SESSION_ERRORS):
             await self._queue()
-            planned = await self._offer()
-            if planned.plan.is_refused:
-                return planned
-            if self.state is TrialState.TRYING:
+            planned, is_offered = await self._offer()
+            if is_offered:
                 await self._go_through_rounds(planned)
-            self.state = TrialState.WRITING
-        if self.state is not TrialState.WRITING:
-            raise StoppedError(ENDED)
-        # Outside the scope, because a commit that was sent must be seen through.
-        return await self._commit(planned)
+            return planned
+        raise StoppedError(ENDED)
 
     # --- PREPARING --------------------------------------------------------------------------------
 
@@ -393,8 +393,11 @@ class Trial:
 
     # --- TRYING -----------------------------------------------------------------------------------
 
-    async def _offer(self) -> Prepared:
-        """Plan again, since the wait may have been long. Offer that plan, unless it is refused or nobody follows it."""
+    async def _offer(self) -> tuple[Prepared, bool]:
+        """Plan again, since the wait may have been long. Return the plan, and whether it was offered to the hosts.
+
+        It is not offered if it is refused, or if nobody follows it.
+        """
         self.state = TrialState.GATHERING
         self._push = self._push._replace(stamp=self._push.stamp._replace(time_ms=time.time_ns() // 1_000_000))
         pusher = await self._client.retry(Pusher.of, self._client)
@@ -402,13 +405,13 @@ class Trial:
         for _ in range(push_sender.ATTEMPTS_MAX):
             prepared = await push_sender.run(self._client, self._push, applies=False)
             if prepared.plan.is_refused:
-                return prepared
+                return prepared, False
             last_pushes.add(prepared.replaced and prepared.replaced._replace(is_edited=False))
             if len(last_pushes) > 1 or self._needs_another_group(prepared):
                 raise StoppedError("another push has written these files meanwhile; to replace them, push again")
             await self._wait_for_hosts(prepared)
             if not self._is_followed(prepared):
-                return prepared
+                return prepared, False
             try:
                 mzxids = await self._znodes.offer(self._push, prepared, pusher)
             except push_sender.RACES as error:
@@ -418,7 +421,7 @@ class Trial:
             self.state = TrialState.TRYING
             self._note_own_write(max(filter(None, mzxids.values())))
             await self._znodes.watch(mzxids, lambda path: self.stop(f"somebody has changed {path}"))
-            return prepared
+            return prepared, True
         raise StoppedError(f"others kept changing the znodes ({failure})")
 
     def _note_own_write(self, zxid: int) -> None:
@@ -474,18 +477,6 @@ class Trial:
         self.state = TrialState.WRITING
         return await push_sender.run(self._client, self._push, applies=True, guard=guard)
 
-    async def _leave_trace(self, prepared: Prepared) -> None:
-        """If a push writes nothing, queue for a moment, so that the web UI no longer shows a stopped one as the last.
-
-        That is not needed while a push has written the newest listing, and is never worth an error.
-        """
-        written_zxid, pushed_zxid = Listings(prepared.tree.znodes).last_zxids(self._push.top)
-        if self._group_path and written_zxid > pushed_zxid and not (prepared.plan.writes or prepared.plan.is_refused):
-            with anyio.move_on_after(_QUIET_WAIT_S), suppress(errors.ClientError, errors.RequestError):
-                async with self._new_client() as own:
-                    znodes = TrialZnodes(await own.session_lease(), self._group_path, self._push.top)
-                    await znodes.join_queue(self._push.stamp.label)
-
     async def _commit(self, tried: Prepared) -> Prepared:
         """Plan again, and commit only the tried files, for the same fleets, and only while the hosts still run them."""
         needed = partial(push_sender.needed_fleets, self._push)
@@ -497,6 +488,7 @@ class Trial:
                 prepared.plan.refusals.append(ENDED)
             prepared.txn.transaction.check(self._znodes.record_path)
 
+        self.state = TrialState.WRITING
         return await push_sender.run(self._client, self._push, applies=True, guard=guard)
 
     def _files_of(self, prepared: Prepared) -> dict[str, tuple[Change, int | None]]:
