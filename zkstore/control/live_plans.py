@@ -15,6 +15,7 @@ from zkstore.client import new_acls
 from zkstore.client.client import Client
 from zkstore.deploy.formats.listing_comparison import is_rewrite
 from zkstore.errors import NoAuthError, NodeExistsError, NoNodeError, StorageError
+from zkstore.history import undo_listings
 from zkstore.history.deleted_records import DeletedRecords
 from zkstore.model import paths
 from zkstore.model import record as records_
@@ -23,7 +24,6 @@ from zkstore.model.text_paths import child_of
 from zkstore.restoring import (
     containers,
     interim_acls,
-    listings,
     logins,
     openings,
     pipelining,
@@ -44,7 +44,9 @@ async def for_undo(client: Client, plan: Plan, *, merges: bool = False) -> Plan:
     With `merges`, the znodes that others have changed since are left out instead.
     """
     in_history = {path: current for path, current, _ in plan.changes}
-    plan = listings.without_outdated_listings(plan, await _readable_records(client, listings.replaced_listings(plan)))
+    plan = undo_listings.without_outdated_listings(
+        plan, await _readable_records(client, undo_listings.replaced_listings(plan))
+    )
     plan = containers.noted_in(await refreshing.refreshed(client, plan, _CHANGED_ADVICE, merges=merges), in_history.get)
     if not merges:
         planner.check_childless(plan.changes)
@@ -66,7 +68,7 @@ async def for_deletion(client: Client, deleted: DeletedRecords, progress: Callab
 
 
 async def _with_true_listings(client: Client, plan: Plan) -> Plan:
-    return listings.without_others_files(plan, await _readable_records(client, listings.paths_to_read(plan)))
+    return undo_listings.without_others_files(plan, await _readable_records(client, undo_listings.paths_to_read(plan)))
 
 
 async def for_merge(

@@ -10,6 +10,7 @@
     floods          many deletions, folded into one row or warning
     deleted_records what each znode of a deletion held
     undo            the writes that would undo a change
+    undo_listings   fits those writes to the listings of pushed folders
     undo_preview    what `zkstore undo` shows, whether the command or a server has planned it
     live_undo       checks an undo against a web user's rights and the current tree
     past            the interface of a log with its trees

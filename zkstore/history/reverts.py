@@ -42,12 +42,6 @@ def reverted_by(trees: TreeHistory, zxid: int, txn: Txn, is_visible: IsVisible) 
     return []
 
 
-def _listing_in(record: bytes) -> listing.Listing | None:
-    with suppress(listing.ListingVersionError):
-        return listing.parse("", data_of(record))
-    return None
-
-
 class _Search:
     """Steps back through the writes of some files, until they have the values that the txn `zxid` has given them."""
 
@@ -106,6 +100,6 @@ def _last_write(records: _Records, differing: list[bytes]) -> int:
     written = [stat_of(record).mzxid for path in differing if (record := records[path])]
     if len(written) < len(differing):
         for record in filter(None, records.values()):
-            if found := _listing_in(record):
+            if found := listing.parse_known(data_of(record)):
                 written.append(found.pushed_zxid(stat_of(record)) or stat_of(record).mzxid)
     return max(written, default=0)

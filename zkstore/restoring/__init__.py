@@ -11,6 +11,6 @@ A server hides an ACL's digests from a client without the admin permission. A fo
 has had erased from the history.
 
 `subtrees` reads the current state, `planner` computes the writes, `preview` says whom they affect, and `executor`
-performs them. `openings`, `containers` and `listings` find what a plan would leak or lose. `recursive`
+performs them. `openings` and `containers` find what a plan would leak or lose. `recursive`
 applies one change to a whole subtree. The other modules serve these.
 """

@@ -5,7 +5,6 @@ listing had a number, and all looked like copies.
 """
 
 from collections.abc import Collection, Mapping
-from contextlib import suppress
 from typing import Final, NamedTuple
 
 from zkstore.deploy.formats import listing
@@ -64,7 +63,7 @@ def expected_count(fleet: Fleet | None, path: str, group: str) -> int:
 
 def with_fleet(data: bytes | None, group: str | None, wait: int | None) -> bytes | None:
     """Return a folder's value with this group and number. An empty value becomes a listing; any other stays."""
-    found = _parse(data) if data else Listing({}, None)
+    found = listing.parse_known(data) if data else Listing({}, None)
     if found is None or not (found.marks or wait is not None):
         return data
     return listing.encode_version_2(found.marks, (found.header or _NO_HEADER)._replace(group=group, wait=wait))
@@ -84,10 +83,4 @@ def _header_with_group(data: bytes | None) -> Header | None:
     header = listing.header_in(data)
     if header and header.group and is_path(header.group):
         return header
-    return None
-
-
-def _parse(data: bytes | None) -> Listing | None:
-    with suppress(listing.ListingVersionError):
-        return listing.parse("", data)
     return None

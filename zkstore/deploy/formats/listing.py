@@ -150,6 +150,14 @@ def parse(path: str, data: bytes | None) -> Listing | None:
     return Listing({name: mark for name, _, mark in entries if name}, _header_of(lines[0]))
 
 
+def parse_known(data: bytes | None) -> Listing | None:
+    """Like `parse`, for a reader to which a listing of a later format is an ordinary value."""
+    try:
+        return parse("", data)
+    except ListingVersionError:
+        return None
+
+
 def header_in(data: bytes | None) -> Header | None:
     """Return the header of a listing 2, without reading its names. Return None for any other value."""
     if data is None or not data.startswith(_FIRST_LINE_2):

@@ -15,7 +15,7 @@ def have_same_names(before: bytes | None, after: bytes | None) -> bool:
     """Return whether two records hold listings of the same names."""
     if before is None or after is None:
         return False
-    old, new = _parse(data_of(before)), _parse(data_of(after))
+    old, new = listing.parse_known(data_of(before)), listing.parse_known(data_of(after))
     return old is not None and new is not None and old.marks.keys() == new.marks.keys()
 
 
@@ -30,7 +30,7 @@ def is_rewrite(before: bytes | None, after: bytes | None) -> bool:
 
     A push's own write is none, even with the same names. Equal listings count; other values never do.
     """
-    old, new = _parse(before), _parse(after)
+    old, new = listing.parse_known(before), listing.parse_known(after)
     if old is None or new is None:
         return False
     if before == after:
@@ -48,20 +48,13 @@ def is_only_rewritten(before: bytes | None, after: bytes | None) -> bool:
     return is_later_version and _bound(before) == _bound(after)
 
 
-def _parse(data: bytes | None) -> Listing | None:
-    try:
-        return listing.parse("", data)
-    except listing.ListingVersionError:
-        return None
-
-
 def _is_same_folder(before: bytes, after: bytes) -> bool:
     old, new = stat_of(before), stat_of(after)
     return (old.czxid, old.ctime_ms) == (new.czxid, new.ctime_ms)
 
 
 def _bound(folder: bytes) -> int | None:
-    found = _parse(data_of(folder))
+    found = listing.parse_known(data_of(folder))
     return found.pushed_zxid(stat_of(folder)) if found and found.marks else None
 
 

@@ -5,14 +5,13 @@ A push writes its label and its time into each listing that it changes.
 
 from collections import Counter
 from collections.abc import Mapping
-from contextlib import suppress
 from datetime import UTC, datetime
 from functools import cached_property
 from typing import Final, NamedTuple
 
 from zkstore.deploy.formats import listing
 from zkstore.deploy.formats.json_values import encodable
-from zkstore.deploy.formats.listing import Header, Listing
+from zkstore.deploy.formats.listing import Header
 from zkstore.model import paths
 from zkstore.model.stat import Stat
 from zkstore.model.text_paths import ancestors, child_of, is_within, split
@@ -65,12 +64,8 @@ class Listings:
 
     def __init__(self, znodes: Znodes) -> None:
         self._znodes = znodes
-        self._listings: dict[str, Listing] = {}
+        self._listings = {path: found for path, (data, _) in znodes.items() if (found := listing.parse_known(data))}
         self._edits_by_folder: dict[str, bool] = {}
-        for path, (data, _) in znodes.items():
-            with suppress(listing.ListingVersionError):
-                if found := listing.parse(path, data):
-                    self._listings[path] = found
 
     def mark(self, path: str) -> str | None:
         """Return a znode's mark in its parent's listing, or None if it is not listed."""

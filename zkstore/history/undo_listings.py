@@ -8,7 +8,6 @@ header to its top and to the folders that it changes, which must not keep an ear
 """
 
 from collections.abc import Mapping
-from contextlib import suppress
 
 from zkstore.deploy.formats import listing
 from zkstore.deploy.formats.listing_comparison import have_same_names, is_only_stamped, is_rewrite
@@ -23,7 +22,7 @@ def replaced_listings(plan: Plan) -> list[str]:
     return [
         path
         for path, (_, current, wanted) in _with_new_values(plan).items()
-        if _parse(path, current) and _parse(path, wanted)
+        if _listing_in(current) and _listing_in(wanted)
     ]
 
 
@@ -38,9 +37,7 @@ def without_outdated_listings(plan: Plan, live: Mapping[str, bytes | None]) -> P
     written = _with_new_values(plan)
     # With the mark `folder` on a file, followers would take a lock on that file for a file in a folder.
     with_wrong_marks = {
-        parent_of(path)
-        for path, each in written.items()
-        if _parse(path, each.current) and not _parse(path, each.wanted)
+        parent_of(path) for path, each in written.items() if _listing_in(each.current) and not _listing_in(each.wanted)
     }
     for path, (_, current, wanted) in written.items():
         now = live.get(path)
@@ -57,9 +54,9 @@ def without_outdated_listings(plan: Plan, live: Mapping[str, bytes | None]) -> P
 
 
 def paths_to_read(plan: Plan) -> list[str]:
-    """Return the files in the plan's listings that keep their values."""
+    """Return the files in the plan's listings of version 1 that keep their values."""
     written = _with_new_values(plan)
-    files = (child_of(path, name) for path, change in written.items() for name in _names(path, change.wanted))
+    files = (child_of(path, name) for path, change in written.items() for name in _names_in_version_1(change.wanted))
     return [path for path in files if path not in written]
 
 
@@ -78,7 +75,7 @@ def without_others_files(plan: Plan, live: Mapping[str, bytes | None]) -> Plan:
 
     values = {}
     for path, folder in written.items():
-        names = _names(path, folder.wanted)
+        names = _names_in_version_1(folder.wanted)
         pushed = {name for name in names if is_pushed(child_of(path, name), folder)}
         if pushed != names:
             values[path] = listing.encode(pushed)
@@ -102,10 +99,8 @@ def _with_new_values(plan: Plan) -> dict[str, RecordChange]:
     return {change.path.decode(): change for change in plan.changes if change.path in paths}
 
 
-def _parse(path: str, folder: bytes | None) -> listing.Listing | None:
-    with suppress(listing.ListingVersionError):
-        return listing.parse(path, folder and data_of(folder))
-    return None
+def _listing_in(folder: bytes | None) -> listing.Listing | None:
+    return listing.parse_known(folder and data_of(folder))
 
 
 def _with_value_of(record: bytes, later: bytes) -> bytes:
@@ -115,8 +110,8 @@ def _with_value_of(record: bytes, later: bytes) -> bytes:
     return planner.with_content(with_stat(record, stat), data_of(later), acl_of(record))
 
 
-def _names(path: str, folder: bytes | None) -> frozenset[str]:
-    found = _parse(path, folder)
+def _names_in_version_1(folder: bytes | None) -> frozenset[str]:
+    found = _listing_in(folder)
     return frozenset(found.marks if found and found.is_version_1 else ())
 
 
@@ -129,7 +124,7 @@ def _is_pushed(path: str, file: bytes | None, folder: bytes | None) -> bool:
     """Judge by two records of one moment. A missing file and a subfolder stay listed: they have no value to lose."""
     if file is None or listing.is_listing(data_of(file)):
         return True
-    found = _parse(parent_of(path), folder)
+    found = _listing_in(folder)
     if folder is None or found is None:
         return False
     return found.is_pushed(path.rpartition("/")[2], data_of(file), stat_of(file), stat_of(folder))
