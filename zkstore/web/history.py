@@ -36,7 +36,6 @@ _CHANGES_LISTED_MAX: Final = 5_000
 _CHANGES_MAX: Final = 1000
 _PATHS_PER_TXN_MAX: Final = 20
 _UNDOS_SOUGHT_MAX: Final = 50  # Among a znode's versions, only so many of the newest txns are examined.
-_RIGHTS_TO_UNDO: Final = {"data": acls.WRITE, "acl": acls.ADMIN}
 
 
 def reach(reader: UserView) -> dict[str, Any]:
@@ -393,7 +392,7 @@ def changes(reader: UserView, below: bytes, since: str, until: str, *, has_trial
         if len(found) == _CHANGES_MAX:
             is_cut = True
             break
-        is_undoable &= txn_notes.may_undo(reader, path, _RIGHTS_TO_UNDO.get(what, acls.DELETE))
+        is_undoable &= txn_notes.may_undo(reader, path, what)
         zxid = None if new is None else zxids.text(records_.stat_of(new).mzxid)
         found.append({"path": values.text(path), "what": what, "was": _size(old), "size": _size(new), "zxid": zxid})
     ends = {"since": zxids.text(before.zxid), "until": zxids.text(after.zxid)}

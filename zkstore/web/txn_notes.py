@@ -17,7 +17,8 @@ from zkstore.model.txns import CloseSessionTxn, CreateTxn, DeleteTxn, SetAclTxn,
 from zkstore.offline.inspection.znode_versions import ChangeKind, ZnodeVersion
 from zkstore.web.reading import UserView
 
-_RIGHTS_TO_UNDO: Final[dict[type[Txn], int]] = {SetDataTxn: WRITE, SetAclTxn: ADMIN}
+_RIGHTS_TO_UNDO: Final = {"data": WRITE, "acl": ADMIN}  # Any other change takes a create or a delete to undo.
+_WHAT: Final[dict[type[Txn], str]] = {SetDataTxn: "data", SetAclTxn: "acl"}
 
 
 def of(trees: TreeHistory, zxid: int, txn: Txn, is_visible: IsVisible) -> dict[str, Any]:
@@ -48,7 +49,7 @@ def is_undoable(reader: UserView, writes: list[deploys.Write]) -> bool:
     """
     undone = [(part, path) for part, path in writes if not (_writes_ephemeral(part) or _is_exempt(path))]
     return any(_is_in_effect(part, reader.trees.current_record(path)) for part, path in undone) and all(
-        may_undo(reader, path, _RIGHTS_TO_UNDO.get(type(part), DELETE)) for part, path in undone
+        may_undo(reader, path, _WHAT.get(type(part), "existence")) for part, path in undone
     )
 
 
@@ -57,16 +58,18 @@ def is_version_undoable(reader: UserView, path: bytes, version: ZnodeVersion) ->
     if version.is_trials_rewrite or version.owner or _is_exempt(path):
         return False
     current = reader.trees.current_record(path)
-    match version.what:
-        case ChangeKind.DATA:
-            return _has_data(current, version.data) and may_undo(reader, path, WRITE)
-        case ChangeKind.ACL:
-            return current is not None and acl_of(current) == version.acl and may_undo(reader, path, ADMIN)
-    return (current is None) == (version.what is ChangeKind.DELETED) and may_undo(reader, path, DELETE)
+    if version.what is ChangeKind.DATA:
+        is_in_effect = _has_data(current, version.data)
+    elif version.what is ChangeKind.ACL:
+        is_in_effect = current is not None and acl_of(current) == version.acl
+    else:
+        is_in_effect = (current is None) == (version.what is ChangeKind.DELETED)
+    return is_in_effect and may_undo(reader, path, version.what.value)
 
 
-def may_undo(reader: UserView, path: bytes, right: int) -> bool:
-    """Return whether the reader has a right on a znode, or may grant it to itself, as an undo does for a moment."""
+def may_undo(reader: UserView, path: bytes, what: str) -> bool:
+    """Return whether the reader has the right to undo a change, or may grant it to itself, as an undo does briefly."""
+    right = _RIGHTS_TO_UNDO.get(what, DELETE)
     record = reader.trees.current_record(parent_of(path) if right == DELETE else path)
     return record is None or reader.access.has_permission(right | ADMIN, acl_of(record))
 
