@@ -183,12 +183,7 @@ class HistoryFiles:
         zxid = view.zxid
         source, _ = self._views[zxid]
         last = next(source.segments(zxid - 1, zxid), None)
-        if last is not None and last.last_zxid == zxid:
-            return last.crc
-        info = source.info
-        images = [image for image in (info.checkpoint, *info.snapshots) if image is not None]
-        known = {image.zxid: image.crc for image in images} | {link.zxid: link.crc for link in (info.start, info.end)}
-        return known.get(zxid, 0)
+        return last.crc if last is not None and last.last_zxid == zxid else source.info.crc_at(zxid)
 
     def segments(self, after_zxid: int, end_zxid: int) -> Iterator[Segment]:
         """Yield the segments between two zxids, without gaps. Raise StorageError if some are no longer kept."""

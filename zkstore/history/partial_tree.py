@@ -100,5 +100,5 @@ def base_zxid_for(info: SourceInfo, zxid: int) -> int | None:
     reach = next((reach for reach in info.reach if reach.first_zxid <= zxid <= reach.last_zxid), None)
     if reach is None:
         return None
-    images = [image.zxid for image in (info.checkpoint, *info.snapshots) if image is not None]
+    images = [image.zxid for image in info.images]
     return max(at for at in (reach.first_zxid, *images) if reach.first_zxid <= at <= zxid)

@@ -259,7 +259,7 @@ def _is_difference(step: _Step, first: Source, second: Source) -> bool:
 def _entries(side: int, source: Source, start_zxid: int, end_zxid: int) -> Iterator[tuple[int, int, Txn | None]]:
     """Yield (zxid, side, txn) for a member's txns, and the same with None for its snapshots."""
     info = source.info
-    images = {image.zxid for image in (info.checkpoint, *info.snapshots) if image is not None}
+    images = {image.zxid for image in info.images}
     images.update(zxid for zxid, _, _ in info.snapshot_files)
     images.update(reach.first_zxid for reach in info.reach)
     txns = ((zxid, side, txn) for zxid, txn in source.txns(max(start_zxid - 1, 0), end_zxid))

@@ -49,7 +49,7 @@ def routes(app: WebApp) -> list[Route]:
 
 def _summary(source: Source, zxid: int) -> dict[str, Any]:
     info = source.info
-    images = [(image.kind, image.zxid, image.size_bytes) for image in (*info.snapshots, info.checkpoint) if image]
+    images = [(image.kind, image.zxid, image.size_bytes) for image in info.images]
     images += [(name, at, size_bytes) for at, name, size_bytes in info.snapshot_files]
     tree = None
     if info.has_whole_tree:

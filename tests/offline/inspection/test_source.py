@@ -399,7 +399,7 @@ def test_reading_backwards_needs_few_scans_even_if_each_segment_holds_many_txns(
     stored = Mock()
     stored.segment_at = lambda zxid: log[(zxid - 1) // 100]
     stored.segments.side_effect = lambda after, up_to, damage: log[after // 100 : up_to // 100]
-    source = Source(Mock(), Mock(start=Mock(zxid=0)), [], stored, lambda: None)
+    source = Source(Mock(), Mock(start=Mock(zxid=0)), [], stored)
     assert [*source.segments_back(20_000)] == log[::-1]
     assert stored.segments.call_count < 12
 

@@ -97,9 +97,8 @@ def _segments(source: Source, after_zxid: int, up_to_zxid: int) -> Iterator[dict
 
 def _snapshots(source: Source, after_zxid: int, up_to_zxid: int) -> Iterator[dict[str, Any]]:
     info = source.info
-    images = filter(None, (*info.snapshots, info.checkpoint))
     found: list[tuple[int, int | None, int, str, str]] = [
-        *((each.zxid, each.znodes, each.size_bytes, each.kind, each.path.name) for each in images),
+        *((each.zxid, each.znodes, each.size_bytes, each.kind, each.path.name) for each in info.images),
         *((zxid, None, size_bytes, "snapshot", name) for zxid, name, size_bytes in info.snapshot_files),
     ]
     for zxid, znodes, size_bytes, kind, name in sorted(found, key=lambda each: each[0]):

@@ -90,8 +90,7 @@ def _view(source: Source, options: argparse.Namespace) -> View | None:
         return view_of(source, options)
     if not info.has_whole_tree:
         return None
-    known = [image for image in (info.checkpoint, *info.snapshots) if image is not None]
-    newest = max(known, key=lambda image: image.zxid, default=None)
+    newest = max(info.images, key=lambda image: image.zxid, default=None)
     try:
         if newest is not None and _txns_after(info, newest) > _REPLAY_TXNS_MAX:
             return source.view(newest.zxid)
@@ -147,10 +146,8 @@ def _tree_rows(info: SourceInfo, view: View, counts: TreeCounts | None) -> list[
 
 def _znodes(info: SourceInfo, view: View) -> int | None:
     """Count znodes without a scan: take LMDB's count for the checkpoint or snapshot, and adjust it for later txns."""
-    if info.checkpoint is None and not info.snapshots:
-        return None
-    for image in (info.checkpoint, *info.snapshots):
-        if image is not None and image.zxid == view.base.mark.zxid:
+    for image in reversed(info.images):
+        if image.zxid == view.base.mark.zxid:
             return image.znodes + view.overlay.change.znodes
     return None
 

@@ -1,7 +1,6 @@
 """Rebuilds an Apache server's tree at any zxid, from whatever can be read. Each tree says what is in doubt."""
 
-from bisect import bisect_left
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
 from struct import error as StructError
@@ -14,22 +13,20 @@ from zkstore.errors import DamageError, ProtocolError
 from zkstore.model import record as records_
 from zkstore.model.acl import Acl
 from zkstore.model.paths import ROOT, ancestors
-from zkstore.model.tree import DIGEST_MASK, SessionRecord, session_digest
+from zkstore.model.tree import DIGEST_MASK, session_digest
 from zkstore.model.txns import CloseSessionTxn, CreateTxn, DeleteTxn, paths_of
 from zkstore.model.zxid import epoch_of, txns_between
 from zkstore.offline.apache import snapshot_reader
 from zkstore.offline.apache.log_index import LogIndex, follows
 from zkstore.offline.apache.snapshot_reader import SnapshotDigest
 from zkstore.offline.apache.translated_log import readable_parts
-from zkstore.storage.lmdb_file.page_file import Rows
-from zkstore.storage.lmdb_file.tables import SLICE_LEAVES
+from zkstore.offline.inspection.stored_image import ImageInMemory
 from zkstore.storage.tree_image import ImageMark, TreeCounts
 
 TXN_ERRORS: Final = (DamageError, ProtocolError, StructError)
 """The errors from applying an unreadable txn. StructError means that a number is too large to store."""
 
 _PROGRESS_TXNS: Final = 8192
-_ZNODES_PER_LEAF: Final = 16  # Callers give a slice's size in LMDB leaf pages, but a tree in memory has no pages.
 _UNKNOWN_ACL: Final = (Acl(perms=0, scheme="unknown", id=""),)
 _UNKNOWN_ZNODE: Final = b"\xff" * 12 + bytes(60)  # null data, the open ACL and a Stat of zeros
 
@@ -246,8 +243,8 @@ def _add_unknown(tree: ApacheTree, paths: Iterable[bytes]) -> None:
             tree.load(path, _UNKNOWN_ZNODE)
 
 
-class ConvertedImage:
-    """A `TreeImage` in memory. The constructor consumes `past.tree`, and raises DamageError if it is inconsistent.
+class ConvertedImage(ImageInMemory):
+    """The image of a tree. The constructor consumes `past.tree`, and raises DamageError if it is inconsistent.
 
     Attributes:
         owners: the session of each ephemeral znode.
@@ -261,39 +258,17 @@ class ConvertedImage:
         self.is_ahead = is_ahead
         if past.txns:
             conversion.count_quotas(past.tree)
-        self._sessions = conversion.sessions(past.tree)
-        self._records, self._paths, _, (paths_to_index, digest, data_bytes) = conversion.convert(past.tree)
+        sessions = conversion.sessions(past.tree)
+        records, paths, _, (paths_to_index, digest, data_bytes) = conversion.convert(past.tree)
+        super().__init__(records, paths, sessions)
         self.owners: dict[bytes, int] = {}
         # Only these records may have an owner, or extras such as an ACL. Extras follow the Stat, from the offset
         # `image_end` on, and do not count as data.
         for path in paths_to_index:
-            record = self._records[path]
+            record = records[path]
             data_bytes -= len(record) - records_.image_end(record)
             if owner := records_.stat_of(record).ephemeral_owner:
                 self.owners[path] = owner
-        digest += sum(map(session_digest, self._sessions, self._sessions.values(), strict=True))
+        digest += sum(map(session_digest, sessions, sessions.values(), strict=True))
         self.mark = ImageMark(past.zxid, digest & DIGEST_MASK, crc=0)
-        self.counts = TreeCounts(len(self._paths), data_bytes, len(self.owners))
-
-    def sessions(self) -> dict[int, SessionRecord]:
-        return dict(self._sessions)
-
-    def get_many(self, paths: Iterable[bytes]) -> Iterator[bytes | None]:
-        return map(self._records.get, paths)
-
-    def slices(
-        self,
-        start: bytes = b"",
-        stop: bytes | None = None,
-        *,
-        leaves: int = SLICE_LEAVES,
-        damage: list[DamageError] | None = None,
-    ) -> Iterator[Rows]:
-        paths = self._paths
-        step = leaves * _ZNODES_PER_LEAF
-        end = len(paths) if stop is None else bisect_left(paths, stop)
-        for at in range(bisect_left(paths, start), end, step):
-            yield [(path, self._records[path]) for path in paths[at : min(at + step, end)]]
-
-    def close(self) -> None:
-        """Do nothing, because no file is open."""
+        self.counts = TreeCounts(len(paths), data_bytes, len(self.owners))

@@ -125,7 +125,7 @@ class ApacheSource(Source):
         info.end = SegmentEnd(max(self._bases[-1].zxid, index.last_zxid()), 0)
         self._txn_log = TranslatedLog(index, info.start.zxid, self._first_owners) if index.blocks else None
         identity = Identity(SourceKind.APACHE, path, files.log_directory, root=path)
-        super().__init__(identity, info, [], self._txn_log, lambda: None)
+        super().__init__(identity, info, [], self._txn_log)
         self._describe_files(files)
         self._describe_history()
 

@@ -19,21 +19,17 @@ class TreeContent(Protocol):
     @property
     def zxid(self) -> int:
         """The zxid of its last txn."""
-        ...
 
     @property
     def digest(self) -> int:
         """The digest of all its znodes and sessions."""
-        ...
 
     @property
     def sessions(self) -> Mapping[int, SessionRecord]:
         """All sessions, by id."""
-        ...
 
     def znodes(self) -> Iterator[tuple[bytes, bytes]]:
         """Yield every znode as (path, record) in path order, which puts parents before children."""
-        ...
 
 
 class NotedContent:

@@ -25,7 +25,6 @@ from zkstore.offline.inspection.view import Opener
 from zkstore.protocol import segment as segments_
 from zkstore.protocol.segment import Segment
 from zkstore.storage.lmdb_file.page_file import Rows
-from zkstore.storage.lmdb_file.tables import SLICE_LEAVES
 from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.segment_chain import SegmentEnd
 from zkstore.storage.tree_image import ImageMark, TreeCounts
@@ -79,14 +78,7 @@ class BackupImage:
                 read_at = at
             yield rows.get(path)
 
-    def slices(
-        self,
-        start: bytes = b"",
-        stop: bytes | None = None,
-        *,
-        leaves: int = SLICE_LEAVES,
-        damage: list[DamageError] | None = None,
-    ) -> Iterator[Rows]:
+    def slices(self, start: bytes, stop: bytes | None, leaves: int, damage: list[DamageError] | None) -> Iterator[Rows]:
         blocks = self._entry.blocks
         number = max(bisect_right(blocks, start, key=_FIRST) - 1, 0)
         for first, at in blocks[number:]:

@@ -131,7 +131,7 @@ class _Check:
 
     def run(self) -> CheckResult:
         info = self._source.info
-        images = [image for image in (*info.snapshots, info.checkpoint) if image is not None]
+        images = info.images
         expects_checkpoint = info.log_path is not None and bool(info.start.zxid or images)
         is_reported = any(
             Path(each.where).is_relative_to(info.path.absolute() / "tree") for each in self._report.findings

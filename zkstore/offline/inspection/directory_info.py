@@ -9,7 +9,6 @@ intact segments after a gap are *stranded*.
 
 import stat
 import time
-from collections.abc import Callable
 from contextlib import closing, suppress
 from functools import partial
 from itertools import chain
@@ -34,8 +33,8 @@ from zkstore.storage.segment_chain import SegmentEnd
 from zkstore.storage.snapshots import SNAPSHOT_NAME, Snapshots
 from zkstore.storage.tree_image import ImageMark
 
-SourceParts = tuple[SourceInfo, list[tuple[int, Opener]], SegmentLog | None, Callable[[], None]]
-"""The arguments of `Source`: the summary, the tree images as (zxid, opener), the log, and a function that closes it."""
+SourceParts = tuple[SourceInfo, list[tuple[int, Opener]], SegmentLog | None]
+"""The arguments of `Source`: the summary, the tree images as (zxid, opener), and the log."""
 
 _ATTEMPTS: Final = 100
 _PAUSES_S: Final = (0.0, 0.01, 0.02, 0.05)
@@ -54,20 +53,21 @@ def open_image(path: Path) -> SourceParts:
         info.checkpoint = image_info
     info.total_bytes = durable_files.disk_usage_bytes(path)
     info.reach = [ZxidRange(image_info.zxid, image_info.zxid)]
-    return info, [(image_info.zxid, _opener(path, kind))], None, lambda: None
+    return info, [(image_info.zxid, _opener(path, kind))], None
 
 
 def open_directory(path: Path, log_directory: Path | None) -> SourceParts:
     """Open a data directory. Raises FormatTooNewError, and StorageError if nothing in it can be read."""
     for pause_s in _PAUSES_S:
         parts = _open_directory(path, log_directory)
-        info, _, _, close = parts
+        info, _, log = parts
         is_retry = pause_s > 0
         # After findings, always read once more. Go on retrying only while a process holds the lock of the directory.
         if not info.report.findings or (is_retry and not info.holder):
             return parts
-        close()  # A file may look damaged while a server writes or replaces it.
-        time.sleep(pause_s)
+        if log is not None:
+            log.close()
+        time.sleep(pause_s)  # A file may look damaged while a server writes or replaces it.
     return _open_directory(path, log_directory)
 
 
@@ -111,7 +111,7 @@ def _open_directory(path: Path, log_directory: Path | None) -> SourceParts:
     # this log ends in another epoch than that zxid, the ensemble may have dropped its last txns.
     if info.holder and applied_zxid is not None and zxids.epoch_of(applied_zxid) == zxids.epoch_of(info.end.zxid):
         info.committed_zxid = max(info.committed_zxid, min(applied_zxid, info.end.zxid))
-    return info, images, log, (lambda: None) if log is None else log.close
+    return info, images, log
 
 
 def _read_format(layout: DataDirectory, info: SourceInfo) -> None:
@@ -180,7 +180,7 @@ def _judge_end(info: SourceInfo, losses: list[StorageError], marked: end_marker.
 
 def _journal_alone(layout: DataDirectory, info: SourceInfo) -> JournalAlone | None:
     """Return the journal as a stand-in for an unreadable log, or None if it does not continue the newest image."""
-    ends = [SegmentEnd(image.zxid, image.crc) for image in (info.checkpoint, *info.snapshots) if image is not None]
+    ends = [SegmentEnd(image.zxid, image.crc) for image in info.images]
     try:
         log = JournalAlone(layout.log, max(ends, default=info.start))
     except StorageError:  # The log is already reported as unreadable.
@@ -298,13 +298,10 @@ def _read_image_info(path: Path, kind: str, report: Report, if_older: Kind) -> I
 
 
 def _opened(path: Path, kind: str) -> StoredImage:
-    for attempt in range(_ATTEMPTS):
-        try:
+    for _ in range(_ATTEMPTS - 1):
+        with suppress(MovedOnError):
             return StoredImage(path, kind)
-        except MovedOnError:
-            if attempt == _ATTEMPTS - 1:
-                raise
-    raise AssertionError("the last attempt returns or raises")
+    return StoredImage(path, kind)
 
 
 def _opener(path: Path, kind: str) -> Opener:

@@ -27,6 +27,7 @@ from zkstore.model.txns import (
 )
 from zkstore.offline.inspection.protocols import SegmentLog, TreeImage
 from zkstore.protocol import segment as segments_
+from zkstore.storage.lmdb_file.tables import SLICE_LEAVES
 from zkstore.storage.replay import Replay
 from zkstore.storage.segment_chain import SegmentEnd
 from zkstore.storage.tree_image import TreeCounts
@@ -162,7 +163,8 @@ class Touched:
         found = zip(paths, guarded(image.get_many(paths), GUARD.get()), strict=True)
         records = {path: record for path, record in found if record is not None}
         for subtree in self._subtrees:
-            for rows in image.slices(subtree + b"/", subtree + b"0"):  # "0" is the byte after "/".
+            # "0" is the byte after "/".
+            for rows in image.slices(subtree + b"/", subtree + b"0", SLICE_LEAVES, damage=None):
                 records.update(rows)
                 GUARD.get()()
         return records

@@ -7,7 +7,6 @@ from zkstore.errors import DamageError
 from zkstore.model.tree import SessionRecord
 from zkstore.protocol.segment import Segment
 from zkstore.storage.lmdb_file.page_file import Rows
-from zkstore.storage.lmdb_file.tables import SLICE_LEAVES
 from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.segment_chain import SegmentEnd
 from zkstore.storage.tree_image import ImageMark, TreeCounts
@@ -37,14 +36,7 @@ class TreeImage(Protocol):
     def get_many(self, paths: Iterable[bytes]) -> Iterator[bytes | None]:
         """Yield the record of each path, or None if there is no such znode. Sorted paths are fastest."""
 
-    def slices(
-        self,
-        start: bytes = b"",
-        stop: bytes | None = None,
-        *,
-        leaves: int = SLICE_LEAVES,
-        damage: list[DamageError] | None = None,
-    ) -> Iterator[Rows]:
+    def slices(self, start: bytes, stop: bytes | None, leaves: int, damage: list[DamageError] | None) -> Iterator[Rows]:
         """Yield lists of (path, record) with `start` <= path < `stop`, in path order.
 
         `leaves` is a hint for the size of each list, in leaf pages of an LMDB file.

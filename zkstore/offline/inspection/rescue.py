@@ -71,7 +71,7 @@ class Rescued(NamedTuple):
 
 def images(source: Source) -> list[ImageInfo]:
     """Return the checkpoint and the snapshots whose zxid and digest can be read, newest first."""
-    return sorted(filter(None, (source.info.checkpoint, *source.info.snapshots)), key=lambda image: -image.zxid)
+    return sorted(source.info.images, key=lambda image: image.zxid)[::-1]
 
 
 def rescue(source: Source) -> Rescued | None:
@@ -116,9 +116,8 @@ def rescue(source: Source) -> Rescued | None:
 
 
 def _read(source: Source, image: ImageInfo) -> _ImageContent:
-    if not file_status.is_dir(
-        image.path
-    ):  # A backup has a checksum for each block, and its reader skips the damaged ones.
+    if not file_status.is_dir(image.path):
+        # A backup has a checksum for each block, and its reader skips the damaged ones.
         view = next(source.views(image.zxid), None)
         everywhere = [(ROOT, _AFTER_ALL_PATHS)]
         if view is None:

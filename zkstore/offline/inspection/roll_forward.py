@@ -22,7 +22,6 @@ from zkstore.model.tree import SessionRecord
 from zkstore.offline.inspection.overlay import Overlay
 from zkstore.offline.inspection.protocols import SegmentLog, TreeImage
 from zkstore.storage.lmdb_file.page_file import Rows
-from zkstore.storage.lmdb_file.tables import SLICE_LEAVES
 from zkstore.storage.tree_image import ImageMark, TreeCounts
 
 STEP_BYTES: Final = 16 << 20
@@ -102,14 +101,7 @@ class _RolledImage:
         for path in wanted:
             yield changed[path] if path in changed else next(same)
 
-    def slices(
-        self,
-        start: bytes = b"",
-        stop: bytes | None = None,
-        *,
-        leaves: int = SLICE_LEAVES,
-        damage: list[DamageError] | None = None,
-    ) -> Iterator[Rows]:
+    def slices(self, start: bytes, stop: bytes | None, leaves: int, damage: list[DamageError] | None) -> Iterator[Rows]:
         """Yield a single slice, which is enough for the overlay's search for quotas."""
         records: dict[bytes, bytes | None] = {}
         for rows in self._image.slices(start, stop, leaves=leaves, damage=damage):

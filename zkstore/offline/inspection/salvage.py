@@ -45,8 +45,7 @@ def candidates(source: Source) -> list[int]:
     """Return the zxids at which the tree may be intact, newest first."""
     # Begin with the first and the last zxid of each range in which the history has no gap.
     zxids_reached = {zxid for reach in source.info.reach for zxid in reach}
-    images = [image for image in (*source.info.snapshots, source.info.checkpoint) if image is not None]
-    begins = {image.zxid for image in images}
+    begins = {image.zxid for image in source.info.images}
     if source.info.start.zxid == 0 and source.info.has_segments:
         begins.add(0)  # The log can be replayed from the empty tree.
     for begin in begins:
@@ -88,7 +87,7 @@ def left_out(source: Source, saved_zxid: int) -> LostTxns:
                 txns += 1
                 paths.update(paths_of(txn))
 
-    images = [image.zxid for image in (*source.info.snapshots, source.info.checkpoint) if image is not None]
+    images = [image.zxid for image in source.info.images]
     clean_zxid = 0 if source.info.clean is None else source.info.clean.zxid
     last_zxid = max([last_zxid, source.info.end.zxid, clean_zxid, *images])
     shown = sorted(paths)

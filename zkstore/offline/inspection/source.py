@@ -15,7 +15,6 @@ from collections.abc import Callable, Collection, Iterator
 from contextlib import closing, suppress
 from functools import cache
 from pathlib import Path
-from types import TracebackType
 from typing import Any, Final
 
 from zkstore.errors import DamageError, MovedOnError, StorageError
@@ -73,31 +72,16 @@ def open_identified(identity: Identity) -> Source:
     if identity.reason is not None:
         raise identity.reason
     try:
-        return _OPENERS[identity.kind](identity)
+        if identity.kind is SourceKind.DIRECTORY:
+            return Source(identity, *directory_info.open_directory(identity.root, identity.log_directory))
+        if identity.kind is SourceKind.IMAGE:
+            return Source(identity, *directory_info.open_image(identity.root))
+        return Source(identity, *backup_file.open_backup(identity.root))
     except OSError as error:
         advice = "Run this as the server's user, or as root" if isinstance(error, PermissionError) else None
         where = error.filename or identity.path
         raise StorageError(f"cannot be read: {error.strerror}", where=where, advice=advice) from None
 
-
-def _open_directory(identity: Identity) -> Source:
-    return Source(identity, *directory_info.open_directory(identity.root, identity.log_directory))
-
-
-def _open_image(identity: Identity) -> Source:
-    return Source(identity, *directory_info.open_image(identity.root))
-
-
-def _open_backup(identity: Identity) -> Source:
-    info, images, log = backup_file.open_backup(identity.root)
-    return Source(identity, info, images, log, (lambda: None) if log is None else log.close)
-
-
-_OPENERS: Final = {
-    SourceKind.DIRECTORY: _open_directory,
-    SourceKind.IMAGE: _open_image,
-    SourceKind.BACKUP: _open_backup,
-}
 
 NO_LOG: Final = "there is no log here; history is in a server, in its data directory, and in `zkstore backup --history`"
 
@@ -113,12 +97,7 @@ class Source:
     """
 
     def __init__(
-        self,
-        identity: Identity,
-        info: SourceInfo,
-        images: list[tuple[int, Opener]],
-        log: SegmentLog | None,
-        close: Callable[[], None],
+        self, identity: Identity, info: SourceInfo, images: list[tuple[int, Opener]], log: SegmentLog | None
     ) -> None:
         self.identity = identity
         self.info = info
@@ -126,14 +105,13 @@ class Source:
         self.damage = info.report.damage
         self._images = sorted(images, key=lambda image: image[0], reverse=True)
         self._log = log
-        self._close = close
         self._views: list[View] = []
         self._traced = None if log is None else TracedViews(log, self.damage, self._views.append)
 
     def __enter__(self) -> Source:
         return self
 
-    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, at: TracebackType | None) -> None:
+    def __exit__(self, *_: object) -> None:
         self.close()
 
     def close(self) -> None:
@@ -144,7 +122,8 @@ class Source:
         if self._traced is not None:
             self._traced.close()
         self._traced = None
-        self._close()
+        if self._log is not None:
+            self._log.close()
 
     # --- the tree -----------------------------------------------------------------------------------
 

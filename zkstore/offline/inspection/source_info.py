@@ -109,6 +109,16 @@ class SourceInfo:
         self.report = Report(self.path)
 
     @property
+    def images(self) -> list[ImageInfo]:
+        """The snapshots, oldest first, and then the checkpoint if there is one."""
+        return [*self.snapshots, self.checkpoint] if self.checkpoint else list(self.snapshots)
+
+    def crc_at(self, zxid: int) -> int:
+        """Return the CRC of the segment that ends at `zxid`, if an image or an end of the log tells it, or else 0."""
+        crcs = {image.zxid: image.crc for image in self.images} | dict([self.end, self.start])
+        return crcs.get(zxid, 0)
+
+    @property
     def awaiting(self) -> int:
         """The number of segments that are only in the journal."""
         return len(self.journal)

@@ -1,10 +1,11 @@
-"""Reads checkpoints and snapshots page by page without LMDB, and provides the image of an empty tree."""
+"""Reads checkpoints and snapshots page by page without LMDB, and provides images that are in memory."""
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from functools import cached_property
 from pathlib import Path
 from struct import error as StructError
+from typing import Final
 
 from zkstore.errors import DamageError
 from zkstore.model import zxid as zxids
@@ -13,8 +14,10 @@ from zkstore.model.record import IMAGE_OVERHEAD, extras_of, image_end
 from zkstore.model.tree import SessionRecord, Tree, session_digest
 from zkstore.storage import tree_image
 from zkstore.storage.lmdb_file.page_file import PageFile, Rows
-from zkstore.storage.lmdb_file.tables import SLICE_LEAVES, tables
+from zkstore.storage.lmdb_file.tables import tables
 from zkstore.storage.tree_image import ImageMark, TreeCounts
+
+_ZNODES_PER_LEAF: Final = 16  # Callers give a slice's size in LMDB leaf pages, but a tree in memory has no pages.
 
 
 class UnfinishedImageError(DamageError):
@@ -67,9 +70,8 @@ class StoredImage:
     def sessions(self) -> dict[int, SessionRecord]:
         try:
             sessions = tree_image.decode_sessions(self._meta_rows.get(b"sessions"))
-            sum(
-                map(session_digest, sessions, sessions.values(), strict=True)
-            )  # This fails if a field has the wrong type.
+            # This fails if a field has the wrong type.
+            sum(map(session_digest, sessions, sessions.values(), strict=True))
             return sessions
         except (ValueError, TypeError, AttributeError, StructError) as error:
             raise self._file.damage(f"the sessions cannot be read ({error})") from error
@@ -90,14 +92,7 @@ class StoredImage:
                 raise self._file.damage(f"the record of {path.decode('utf-8', 'replace')} {problem}")
             yield record
 
-    def slices(
-        self,
-        start: bytes = b"",
-        stop: bytes | None = None,
-        *,
-        leaves: int = SLICE_LEAVES,
-        damage: list[DamageError] | None = None,
-    ) -> Iterator[Rows]:
+    def slices(self, start: bytes, stop: bytes | None, leaves: int, damage: list[DamageError] | None) -> Iterator[Rows]:
         # Paths that are too long for an LMDB key are in a table of their own. Merge them in, in path order.
         long = self._long_paths
         at = bisect_left(long, start) if long else 0
@@ -179,35 +174,41 @@ def record_problem(record: bytes) -> str:
     return ""
 
 
-class EmptyImage:
-    """The `TreeImage` of a new server, at zxid 0."""
+class ImageInMemory:
+    """A `TreeImage` whose znodes are all in memory. `paths` are the keys of `records`, sorted."""
 
-    name = "beginning"
+    name: str
+    mark: ImageMark
+    counts: TreeCounts | None
 
-    def __init__(self) -> None:
-        tree = Tree.new()
-        self._rows = sorted(tree.records.items())
-        self._records = tree.records
-        self.mark = ImageMark(zxid=0, digest=tree.digest, crc=0)
-        self.counts: TreeCounts | None = TreeCounts(len(tree.records), tree.data_bytes, ephemerals=0)
+    def __init__(self, records: Mapping[bytes, bytes], paths: list[bytes], sessions: dict[int, SessionRecord]) -> None:
+        self._records = records
+        self._paths = paths
+        self._sessions = sessions
 
     def sessions(self) -> dict[int, SessionRecord]:
-        return {}
+        return dict(self._sessions)
 
     def get_many(self, paths: Iterable[bytes]) -> Iterator[bytes | None]:
-        yield from map(self._records.get, paths)
+        return map(self._records.get, paths)
 
-    def slices(
-        self,
-        start: bytes = b"",
-        stop: bytes | None = None,
-        *,
-        leaves: int = SLICE_LEAVES,
-        damage: list[DamageError] | None = None,
-    ) -> Iterator[Rows]:
-        rows = [(path, record) for path, record in self._rows if path >= start and (stop is None or path < stop)]
-        if rows:
-            yield rows
+    def slices(self, start: bytes, stop: bytes | None, leaves: int, damage: list[DamageError] | None) -> Iterator[Rows]:
+        paths = self._paths
+        step = leaves * _ZNODES_PER_LEAF
+        end = len(paths) if stop is None else bisect_left(paths, stop)
+        for at in range(bisect_left(paths, start), end, step):
+            yield [(path, self._records[path]) for path in paths[at : min(at + step, end)]]
 
     def close(self) -> None:
         """Do nothing, because no file is open."""
+
+
+class EmptyImage(ImageInMemory):
+    """The image of a new server, at zxid 0."""
+
+    def __init__(self) -> None:
+        tree = Tree.new()
+        super().__init__(dict(tree.records.items()), sorted(tree.records), {})
+        self.name = "beginning"
+        self.mark = ImageMark(zxid=0, digest=tree.digest, crc=0)
+        self.counts = TreeCounts(len(tree.records), tree.data_bytes, ephemerals=0)

@@ -8,6 +8,7 @@ segment's row is split into chunks, whose keys all begin with its first zxid (`r
 """
 
 from collections.abc import Iterator
+from contextlib import suppress
 from itertools import chain
 from pathlib import Path
 from typing import Any, Final
@@ -225,13 +226,10 @@ class StoredLog:
 
     def _retrying(self, read: Any) -> Any:
         """Call `read` with the newest tables, and retry if a running server overwrote them during the call."""
-        for attempt in range(_ATTEMPTS):
-            try:
+        for _ in range(_ATTEMPTS - 1):
+            with suppress(MovedOnError):
                 return read(self._tables())
-            except MovedOnError:
-                if attempt == _ATTEMPTS - 1:
-                    raise
-        raise AssertionError("the last attempt returns or raises")
+        return read(self._tables())
 
     def _tables(self) -> dict[bytes, Table]:
         by_name = tables(self._file, self._file.newest())
