@@ -16,6 +16,7 @@ from zkstore.model.acl import Acl
 from zkstore.model.paths import ROOT, is_at_or_below, is_reserved, parent_of, text_of
 from zkstore.model.stat import COUNTER_MAX, wrap32
 from zkstore.model.txns import CreateTxn, DeleteTxn, SetAclTxn, SetDataTxn, Txn, parts_of
+from zkstore.offline.inspection.txn_listing import acl_set_by
 from zkstore.restoring import openings, planner
 from zkstore.restoring.planner import Omission, Plan
 
@@ -204,7 +205,7 @@ def _changed(record: bytes, txn: SetDataTxn | SetAclTxn) -> bytes:
     stat = records_.stat_of(record)
     extras = _extras_of(record)
     if isinstance(txn, SetAclTxn):
-        return records_.with_extras(record, extras._replace(acl=tuple(Acl(*entry) for entry in txn.acl)))
+        return records_.with_extras(record, extras._replace(acl=acl_set_by(txn)))
     stat = stat._replace(version=txn.version, data_length=len(txn.data or b""))
     return records_.make(txn.data, stat, extras.acl, extras.owner, has_overflowed=extras.has_overflowed)
 

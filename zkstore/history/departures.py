@@ -13,12 +13,13 @@ from zkstore.deploy.formats.reports import Report
 from zkstore.errors import StorageError
 from zkstore.history import deploys
 from zkstore.history.tree_at import TreeAt
-from zkstore.model.acl import OPEN_ACL, Acl
+from zkstore.model.acl import Acl
 from zkstore.model.paths import parent_of
 from zkstore.model.record import acl_of, data_of, stat_of
 from zkstore.model.stat import Stat
 from zkstore.model.txns import CloseSessionTxn, CreateTxn, DeleteTxn, SetAclTxn, SetDataTxn, parts_of, paths_of
 from zkstore.offline.inspection.source import Source
+from zkstore.offline.inspection.txn_listing import acl_set_by
 
 _SCAN_TXNS: Final = 10_000
 _SCANS_MAX: Final = 20
@@ -90,8 +91,7 @@ def _departures_after(source: Source, before: TreeAt, last_zxid: int, group: byt
             if isinstance(part, CreateTxn | SetDataTxn):
                 values[path] = part.data
             if isinstance(part, CreateTxn | SetAclTxn):
-                acl = OPEN_ACL if part.acl is None else tuple(Acl(*entry) for entry in part.acl)
-                acls.setdefault(path, []).append(acl)
+                acls.setdefault(path, []).append(acl_set_by(part))
 
     for path, record in before.get_many(sorted({path for *_, path in deletes})).items():
         if record is not None:

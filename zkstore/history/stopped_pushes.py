@@ -23,6 +23,7 @@ from zkstore.model.paths import ancestors, is_at_or_below, join, name_of, parent
 from zkstore.model.record import acl_of, data_of, stat_of
 from zkstore.model.text_paths import overlap
 from zkstore.model.txns import CloseSessionTxn, CreateTxn, DeleteTxn, SetAclTxn, SetDataTxn, Txn, parts_of, paths_of
+from zkstore.offline.inspection.txn_listing import acl_set_by
 from zkstore.protocol import segment as segments_
 
 _SEGMENTS_MAX: Final = 1_000_000  # Bounds how much log one query searches for offers.
@@ -210,7 +211,7 @@ class _Events:
             if isinstance(part, DeleteTxn | CloseSessionTxn):
                 self.deleted.update(path for path in paths_of(part) if parent_of(path) == self._offer.group)
             elif isinstance(part, SetAclTxn) and part.acl is not None:
-                self.acls.append((part.path, tuple(Acl(*entry) for entry in part.acl)))
+                self.acls.append((part.path, acl_set_by(part)))
             elif isinstance(part, CreateTxn | SetDataTxn):
                 self._note_write(zxid, part.path, part.data)
 

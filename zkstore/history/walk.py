@@ -18,11 +18,12 @@ from zkstore.history.tree_at import RecordOf
 from zkstore.history.trees import TreeHistory
 from zkstore.model import txns
 from zkstore.model import zxid as zxids
-from zkstore.model.acl import OPEN_ACL, Acl
+from zkstore.model.acl import Acl
 from zkstore.model.paths import CONFIG, is_at_or_below
 from zkstore.model.record import acl_of
 from zkstore.model.watches import EventType
 from zkstore.offline.inspection.origins import OriginNotes
+from zkstore.offline.inspection.txn_listing import acl_set_by
 from zkstore.protocol import segment as segments_
 from zkstore.protocol.segment import Segment
 
@@ -94,7 +95,7 @@ class ForwardEventFilter:
         """Record the ACLs that the next txn sets."""
         for part in txns.parts_of(txn):
             if isinstance(part, txns.CreateTxn | txns.SetAclTxn):
-                self._acls[part.path] = OPEN_ACL if part.acl is None else tuple(Acl(*entry) for entry in part.acl)
+                self._acls[part.path] = acl_set_by(part)
 
     def is_visible(self, zxid: int, path: bytes) -> bool:
         """Return whether the caller may learn that the current txn changed a znode."""

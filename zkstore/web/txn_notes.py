@@ -9,11 +9,12 @@ from zkstore.history.reverts import IsVisible
 from zkstore.history.trees import TreeHistory
 from zkstore.model import quota_paths
 from zkstore.model import zxid as zxids
-from zkstore.model.acl import ADMIN, DELETE, OPEN_ACL, WRITE, Acl
+from zkstore.model.acl import ADMIN, DELETE, WRITE
 from zkstore.model.escaping import MESSAGE_CHARACTERS_MAX, shorten
 from zkstore.model.paths import parent_of
 from zkstore.model.record import acl_of, data_of, is_stored_only
 from zkstore.model.txns import CloseSessionTxn, CreateTxn, DeleteTxn, SetAclTxn, SetDataTxn, Txn, parts_of
+from zkstore.offline.inspection.txn_listing import acl_set_by
 from zkstore.offline.inspection.znode_versions import ChangeKind, ZnodeVersion
 from zkstore.web.reading import UserView
 
@@ -82,7 +83,7 @@ def _is_in_effect(part: Txn, current: bytes | None) -> bool:
     if isinstance(part, SetDataTxn):
         return _has_data(current, part.data)
     if isinstance(part, SetAclTxn):
-        return current is not None and acl_of(current) == tuple(Acl(*entry) for entry in part.acl or OPEN_ACL)
+        return current is not None and acl_of(current) == acl_set_by(part)
     return (current is None) == isinstance(part, DeleteTxn)
 
 

@@ -6,6 +6,7 @@ from typing import Any, Final
 import msgpack
 
 from zkstore.model import txns
+from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.paths import CONFIG, ROOT
 from zkstore.offline.inspection.origins import OriginNotes
 from zkstore.offline.inspection.source import Source
@@ -65,6 +66,11 @@ def list_txns(
 def ending_of(txn: txns.CloseSessionTxn) -> str:
     """Return "closed" if the client asked for it, or else "expired". Only a client's request has a cxid."""
     return "closed" if txn.cxid else "expired"
+
+
+def acl_set_by(txn: txns.CreateTxn | txns.SetAclTxn) -> tuple[Acl, ...]:
+    """Return the ACL that a txn gives its znode. The log has plain tuples, or None for the open ACL."""
+    return OPEN_ACL if txn.acl is None else tuple(map(Acl._make, txn.acl))
 
 
 def fields_of(txn: txns.Txn) -> dict[str, Any]:

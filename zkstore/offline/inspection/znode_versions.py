@@ -35,7 +35,7 @@ from zkstore.model.txns import (
 from zkstore.offline.inspection.origins import OriginNotes
 from zkstore.offline.inspection.source import Source
 from zkstore.offline.inspection.source_info import SourceInfo
-from zkstore.offline.inspection.txn_listing import ending_of
+from zkstore.offline.inspection.txn_listing import acl_set_by, ending_of
 from zkstore.protocol import segment as segments_
 
 # The log stores each txn as a msgpack array of its kind, its session id and its other fields. These constants help to
@@ -71,9 +71,8 @@ class ZnodeVersion(NamedTuple):
         acl, acl_was: the ACL after and before the change.
         owner: the session that owns an ephemeral znode, or 0.
         part, parts: the position in a multi, counted from 1, and the multi's size. Both are 0 for other txns.
-        ends_session: the znode was deleted because its session ended.
         child: the child's name, if a child was created or deleted.
-        ending: "closed" or "expired" if `ends_session`, and otherwise None.
+        ending: "closed" or "expired" if the end of its session has deleted the znode or the child, and otherwise None.
     """
 
     zxid: int
@@ -89,9 +88,12 @@ class ZnodeVersion(NamedTuple):
     owner: int = 0
     part: int = 0
     parts: int = 0
-    ends_session: bool = False
     child: bytes = b""
     ending: str | None = None
+
+    @property
+    def ends_session(self) -> bool:
+        return self.ending is not None
 
     @property
     def is_trials_rewrite(self) -> bool:
@@ -131,14 +133,6 @@ class SessionTracker:
         self.open.setdefault(session_id, SessionLifetime(session_id))
         _track_lifetimes(self.open, [(zxid, txn)])
         return self.open.pop(session_id) if txn.kind == CLOSE_SESSION else None
-
-
-class _ZnodeState(NamedTuple):
-    czxid: int
-    version: int
-    data: bytes | None
-    acl: tuple[Acl, ...]
-    owner: int
 
 
 class _Operation(NamedTuple):
@@ -184,36 +178,30 @@ def versions(
     begin = history_start(source, end)
     if end < begin:
         raise StorageError(f"history begins at {zxids.text(begin)} here; {zxids.text(end)} is before that")
-    znode = None
+    znode = None  # its latest version, while it exists
     record = source.view(begin).get(path)
     if record is not None:
-        znode = _state_of(record)
         stat = records_.stat_of(record)
-        time_ms = stat.mtime_ms if stat.mzxid else None
-        yield ZnodeVersion(
+        znode = ZnodeVersion(
             zxid=stat.mzxid,
-            time_ms=time_ms,
+            time_ms=stat.mtime_ms if stat.mzxid else None,
             session_id=0,
             what=ChangeKind.FOUND,
             czxid=stat.czxid,
             version=stat.version,
-            data=znode.data,
-            acl=znode.acl,
-            owner=znode.owner,
+            data=records_.data_of(record),
+            acl=records_.acl_of(record),
+            owner=stat.ephemeral_owner,
         )
+        yield znode
 
     needle = _needle(path, has_children=has_children)
     for zxid, txn in source.txns(begin, end, containing=needle, origins=origins):
         for operation in _operations(txn, path):
-            version = _version(zxid, txn, operation, znode)
-            if version is None:
-                continue
-            if version.what is ChangeKind.DELETED:
-                znode = None
-            else:
-                znode = _ZnodeState(version.czxid, version.version, version.data, version.acl, version.owner)
-            yield version
-        if has_children:
+            if version := _version(zxid, txn, operation, znode):
+                znode = None if version.what is ChangeKind.DELETED else version
+                yield version
+        if has_children and znode is not None:
             yield from _children(zxid, txn, path, znode)
 
 
@@ -286,13 +274,6 @@ def _needle(path: bytes, *, has_children: bool) -> bytes | None:
     return needle
 
 
-def _state_of(record: bytes) -> _ZnodeState:
-    extras = records_.extras_of(record)
-    stat = records_.stat_of(record)
-    acl = OPEN_ACL if extras is None else extras.acl
-    return _ZnodeState(stat.czxid, stat.version, records_.data_of(record), acl, stat.ephemeral_owner)
-
-
 def _operations(txn: Txn, path: bytes) -> Iterator[_Operation]:
     """Yield the operations of a txn that change this znode itself."""
     if isinstance(txn, MultiTxn):
@@ -303,73 +284,51 @@ def _operations(txn: Txn, path: bytes) -> Iterator[_Operation]:
         yield _Operation(txn, 0, 0)
 
 
-def _version(zxid: int, txn: Txn, operation: _Operation, before: _ZnodeState | None) -> ZnodeVersion | None:
+def _version(zxid: int, txn: Txn, operation: _Operation, before: ZnodeVersion | None) -> ZnodeVersion | None:
     """Return the version that an operation produces, or None if the znode is missing because of earlier damage."""
-    change = operation.txn
-    base = ZnodeVersion(
-        zxid, txn.time_ms, txn.session_id, ChangeKind.CREATED, zxid, 0, part=operation.part, parts=operation.parts
-    )
+    change, part, parts = operation
     if isinstance(change, CreateTxn):
-        acl = OPEN_ACL if change.acl is None else tuple(Acl(*entry) for entry in change.acl)
-        return base._replace(data=change.data, acl=acl, owner=_session_of(change.owner))
+        owner = 0 if records_.is_stored_only(change.owner) else change.owner
+        new = ZnodeVersion(zxid, txn.time_ms, txn.session_id, ChangeKind.CREATED, czxid=zxid, version=0)
+        return new._replace(data=change.data, acl=acl_set_by(change), owner=owner, part=part, parts=parts)
     if before is None:
         return None
-    base = base._replace(
-        czxid=before.czxid, version=before.version, data=before.data, was=before.data, acl=before.acl,
-        acl_was=before.acl, owner=before.owner,
-    )  # fmt: skip
+    base = _unchanged(zxid, txn, operation, before)
     if isinstance(change, SetDataTxn):
         return base._replace(what=ChangeKind.DATA, data=change.data, version=change.version)
     if isinstance(change, ReconfigTxn):
         return base._replace(what=ChangeKind.DATA, data=change.data, version=-1)  # the same as in `apply.reconfig`
     if isinstance(change, SetAclTxn):
-        return base._replace(what=ChangeKind.ACL, acl=tuple(Acl(*entry) for entry in change.acl))
-    ending = _ending(change)
-    return base._replace(what=ChangeKind.DELETED, data=None, ends_session=ending is not None, ending=ending)
+        return base._replace(what=ChangeKind.ACL, acl=acl_set_by(change))
+    return base._replace(what=ChangeKind.DELETED, data=None)
 
 
-def _ending(txn: Txn) -> str | None:
-    return ending_of(txn) if isinstance(txn, CloseSessionTxn) else None
+def _unchanged(zxid: int, txn: Txn, operation: _Operation, before: ZnodeVersion) -> ZnodeVersion:
+    """Return a version of this operation in which the znode is as it was before."""
+    return before._replace(
+        zxid=zxid,
+        time_ms=txn.time_ms,
+        session_id=txn.session_id,
+        was=before.data,
+        acl_was=before.acl,
+        part=operation.part,
+        parts=operation.parts,
+        ending=ending_of(txn) if isinstance(txn, CloseSessionTxn) else None,
+    )
 
 
-def _session_of(owner: int) -> int:
-    """Return the session id of a stored owner, or 0 for containers and TTL znodes."""
-    return 0 if owner == records_.CONTAINER_OWNER or records_.ttl_ms_of(owner) is not None else owner
-
-
-def _children(zxid: int, txn: Txn, path: bytes, znode: _ZnodeState | None) -> Iterator[ZnodeVersion]:
-    if znode is None:
-        return
+def _children(zxid: int, txn: Txn, path: bytes, znode: ZnodeVersion) -> Iterator[ZnodeVersion]:
     parts = parts_of(txn)
-    is_multi = isinstance(txn, MultiTxn)
     for number, part in enumerate(parts, 1):
-        if isinstance(part, CreateTxn | DeleteTxn):
-            paths: tuple[bytes, ...] = (part.path,)
-        elif isinstance(part, CloseSessionTxn):
-            paths = part.paths
-        else:
+        if not isinstance(part, CreateTxn | DeleteTxn | CloseSessionTxn):
             continue
         what = ChangeKind.CHILD_CREATED if isinstance(part, CreateTxn) else ChangeKind.CHILD_DELETED
-        for child in paths:
+        for child in part.paths if isinstance(part, CloseSessionTxn) else (part.path,):
             if child != ROOT and parent_of(child) == path:
-                yield ZnodeVersion(
-                    zxid=zxid,
-                    time_ms=txn.time_ms,
-                    session_id=txn.session_id,
-                    what=what,
-                    czxid=znode.czxid,
-                    version=znode.version,
-                    data=znode.data,
-                    was=znode.data,
-                    acl=znode.acl,
-                    acl_was=znode.acl,
-                    owner=znode.owner,
-                    part=number if is_multi else 0,
-                    parts=len(parts) if is_multi else 0,
-                    ends_session=isinstance(part, CloseSessionTxn),
-                    child=name_of(child),
-                    ending=_ending(part),
+                operation = (
+                    _Operation(part, number, len(parts)) if isinstance(txn, MultiTxn) else _Operation(part, 0, 0)
                 )
+                yield _unchanged(zxid, txn, operation, znode)._replace(what=what, child=name_of(child))
 
 
 # --- blame --------------------------------------------------------------------------------------------
