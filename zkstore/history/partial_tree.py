@@ -61,19 +61,12 @@ class PartialTree:
             self._names[path] = self._whole().names(path)
         return self._names[path]
 
-    def children(self, path: bytes) -> Iterable[tuple[bytes, bytes]]:
-        """Return (name, record) for each child of a znode."""
-        return self._whole().children(path)
-
     def slices(self, below: bytes) -> Iterator[Rows]:
         """Yield a znode and its descendants in batches."""
         return self._whole().slices(below)
 
     def _whole(self) -> TreeAt:
         return self._tree_at(self.zxid)
-
-    def _base(self) -> TreeAt:
-        return self._tree_at(self._tracer.base().zxid)
 
     def _unknown(self, paths: Iterable[bytes]) -> list[bytes]:
         return [path for path in paths if path not in self._known]
@@ -86,7 +79,8 @@ class PartialTree:
         with suppress(*TRACE_ERRORS):  # Building the whole tree either works around the problem or reports it.
             tracer.trace(followed, self.zxid, opened=listed)
             self._known.update((path, tracer.record(path, self.zxid)) for path in followed)
-            self._names.update((path, tracer.names(path, self.zxid, self._base().names)) for path in listed)
+            for path in listed:
+                self._names[path] = tracer.names(path, self.zxid, self._tree_at(tracer.base().zxid).names)
         if left := self._unknown(wanted):
             whole = self._whole()
             self._known.update((path, whole.get(path)) for path in left)

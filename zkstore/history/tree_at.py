@@ -1,24 +1,20 @@
 """The interface of a tree at one point in time, and the conversion of a point in time to a zxid."""
 
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from typing import Protocol
 
 from zkstore.errors import StorageError
+from zkstore.history.past import PastTree
 from zkstore.model.zxid import COUNTER_MAX
 from zkstore.offline.inspection import time_parsing
 from zkstore.offline.inspection.source import Source
-from zkstore.storage.lmdb_file.page_file import Rows
 
 RecordOf = Callable[[bytes], bytes | None]
 """Returns the record at a path, or None if there is no such znode."""
 
 
-class TreeAt(Protocol):
-    """A read-only tree at one point in time."""
-
-    @property
-    def zxid(self) -> int:
-        """The zxid of the last txn that it includes."""
+class TreeAt(PastTree, Protocol):
+    """A read-only tree at one point in time. Only a server's tree in memory yields its `slices` in no order."""
 
     @property
     def is_now(self) -> bool:
@@ -27,20 +23,8 @@ class TreeAt(Protocol):
     def prefetch(self, paths: Iterable[bytes]) -> None:
         """Announce the znodes that will be requested next, so that the tree can fetch them in one batch."""
 
-    def get(self, path: bytes) -> bytes | None:
-        """Return a znode's record, or None."""
-
-    def get_many(self, paths: Collection[bytes]) -> dict[bytes, bytes | None]:
-        """Return the result of `get` for each path."""
-
     def names(self, path: bytes) -> list[bytes]:
         """Return the sorted names of a znode's children."""
-
-    def children(self, path: bytes) -> Iterable[tuple[bytes, bytes]]:
-        """Return (name, record) for each child of a znode, in any order."""
-
-    def slices(self, below: bytes) -> Iterator[Rows]:
-        """Yield (path, record) for a znode and its descendants, in batches."""
 
 
 def zxid_of(when: str, end_zxid: int, source: Callable[[], Source]) -> int:

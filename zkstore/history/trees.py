@@ -87,13 +87,6 @@ class TreeInMemory:
             drop_oldest(self._known, _LISTS_MAX)
         return names
 
-    def children(self, path: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """Yield (name, record) for each child of a znode. Each record is read when it is yielded."""
-        name_offset = 1 if path == ROOT else len(path) + 1
-        for child in list(self._tree.children.get(path, ())):
-            if (record := self._tree.records.get(child)) is not None:
-                yield child[name_offset:], record
-
     def slices(self, below: bytes) -> Iterator[Rows]:
         """Yield a subtree in batches, and read each batch's records when it is yielded.
 
@@ -139,10 +132,6 @@ class TreeInFiles:
             self._known[key] = [name for name, _ in self._view.children(path)]
             drop_oldest(self._known, _LISTS_MAX)
         return self._known[key]
-
-    def children(self, path: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """Yield (name, record) for each child of a znode, in order."""
-        return self._view.children(path)
 
     def slices(self, below: bytes) -> Iterator[Rows]:
         """Yield a znode and its descendants in path order."""

@@ -137,17 +137,12 @@ def _page(request: Request, responses: Mapping[str, bytes]) -> Response:
     }
     if _accepts_gzip(request):
         headers["Content-Encoding"] = "gzip"
-        content = _gzip(content)
+        content = zlib.compress(content, wbits=_GZIP)
     return Response(content=content, content_type=HTML, headers=headers)
 
 
 def _accepts_gzip(request: Request) -> bool:
     return "gzip" in request.headers.get("accept-encoding", "")
-
-
-def _gzip(content: bytes, level: int = zlib.Z_DEFAULT_COMPRESSION) -> bytes:
-    packer = zlib.compressobj(level, wbits=_GZIP)
-    return packer.compress(content) + packer.flush()
 
 
 @cache
@@ -157,7 +152,10 @@ def _bundles() -> dict[str, tuple[bytes, bytes]]:
     style = json.dumps(_CSS_SEPARATOR.sub(r"\1\2", _CSS_PADDING.sub(r"\1", css)))
     codes = {name: _IDLE_LINE_BREAK.sub("", _IDLE_TEXT.sub("", code)) for name, code in scripts().items()}
     codes["main"] = _read("prelude.js").replace('"{style}"', style) + codes["main"]
-    return {name: (code.encode(), _gzip(code.encode(), zlib.Z_BEST_COMPRESSION)) for name, code in codes.items()}
+    return {
+        name: (code.encode(), zlib.compress(code.encode(), zlib.Z_BEST_COMPRESSION, _GZIP))
+        for name, code in codes.items()
+    }
 
 
 @cache

@@ -7,7 +7,7 @@ from typing import Any, Final
 from zkstore.common.slicing import sorted_in_steps
 from zkstore.deploy.formats import listing
 from zkstore.deploy.formats.listing_comparison import is_only_rewritten
-from zkstore.errors import DamageError, NoNodeError, StorageError
+from zkstore.errors import NoNodeError, StorageError
 from zkstore.history import deploys, stopped_pushes, walk
 from zkstore.history.past import in_both
 from zkstore.history.tree_at import TreeAt
@@ -54,7 +54,7 @@ def reach(reader: UserView) -> dict[str, Any]:
         spread = _spread(source, trees.first_zxid, end)
         for zxid in spread:
             if zxid in (spread[0], spread[-1]):
-                time_ms = _time_ms(source, zxid)
+                time_ms = source.time_ms_at(zxid)
             else:
                 time_ms = known[zxid] if zxid in known else _tick_ms(source, zxid)
                 trees.times_ms[zxid] = time_ms
@@ -66,7 +66,7 @@ def reach(reader: UserView) -> dict[str, Any]:
         "first_zxid": zxids.text(trees.first_zxid),
         "end_zxid": zxids.text(end),
         "first_ms": times_ms[0] if times_ms else None,
-        "last_ms": times_ms[-1] if times_ms else _time_ms(source, end),
+        "last_ms": times_ms[-1] if times_ms else source.time_ms_at(end),
         "ticks": ticks,
     }
 
@@ -74,7 +74,7 @@ def reach(reader: UserView) -> dict[str, Any]:
 def moment(reader: UserView, at: str) -> dict[str, Any]:
     """Return the last zxid at or before `at`, and when its txn was proposed (null if the txn is not in the log)."""
     zxid = reader.trees.resolve(at)
-    return {"zxid": zxids.text(zxid), "time_ms": _time_ms(reader.trees.source(), zxid)}
+    return {"zxid": zxids.text(zxid), "time_ms": reader.trees.source().time_ms_at(zxid)}
 
 
 def _spread(source: Source, first_zxid: int, end_zxid: int) -> list[int]:
@@ -99,13 +99,6 @@ def _spread(source: Source, first_zxid: int, end_zxid: int) -> list[int]:
     inner = (zxid for first, last in spans for zxid in range(first + step - first % step, last, step))
     oldest_zxid, _ = spans[-1]
     return sorted({min(oldest_zxid + 1, end_zxid), *inner, end_zxid})
-
-
-def _time_ms(source: Source, zxid: int) -> int | None:
-    try:
-        return source.time_ms_at(zxid)
-    except DamageError:
-        return None
 
 
 def _tick_ms(source: Source, zxid: int) -> int:
@@ -249,7 +242,6 @@ def txns(
     # The filter decides which changes the reader may see. It must step back over every txn, even a hidden one.
     event_filter = _event_filter(reader, below, until)
 
-    found: list[dict[str, Any]] = []
     wanted: list[tuple[int, Txn, list[deploys.Write], dict[str, Any]]] = []
     reports = deploys.RoutineReports(CachedHistory(reader.trees))
     offers = stopped_pushes.OfferSearch(reader.trees)
@@ -274,18 +266,18 @@ def txns(
             break
 
     origins = back.origins({txn.session_id for _, txn, *_ in wanted})
-    for zxid, txn, changes, notes in wanted:
-        found.append(
-            {
-                "zxid": zxids.text(zxid),
-                "time_ms": txn.time_ms,
-                **_page_of(changes, below, zxid, range(_PATHS_PER_TXN_MAX), has_trials=has_trials),
-                "count": len(changes),
-                "is_undoable": txn_notes.is_undoable(reader, changes),
-                **notes,
-                **who(reader, zxid, txn.session_id, origins),
-            }
-        )
+    found = [
+        {
+            "zxid": zxids.text(zxid),
+            "time_ms": txn.time_ms,
+            **_page_of(changes, below, zxid, range(_PATHS_PER_TXN_MAX), has_trials=has_trials),
+            "count": len(changes),
+            "is_undoable": txn_notes.is_undoable(reader, changes),
+            **notes,
+            **who(reader, zxid, txn.session_id, origins),
+        }
+        for zxid, txn, changes, notes in wanted
+    ]
     return {
         "txns": found,
         "before": zxids.text(back.last),

@@ -45,6 +45,13 @@ class UserView(NamedTuple):
         """Return the ACL in `record`, with digests redacted unless the user may see them."""
         return self.access.visible_acl(record, record if tree.is_now else self.trees.current_record(path))
 
+    def listable(self, tree: TreeAt, path: bytes, names: list[bytes]) -> list[bytes]:
+        """Return those names of a znode's children that the user may see. A past tree hides the deleted ones."""
+        if tree.is_now or self.access.is_super:
+            return names
+        current_of = self.trees.current_record
+        return [name for name in names if self.access.may_list_child(tree.zxid, current_of(join(path, name)))]
+
 
 def znode(reader: UserView, path: bytes, moment: str) -> dict[str, Any]:
     """Return a znode's data, kind, Stat and ACL, and the reader's permissions on it."""
@@ -92,10 +99,7 @@ def children(reader: UserView, path: bytes, moment: str, which: ChildrenQuery) -
     tree = reader.trees.partial_at(moment)
     names = tree.names(path)  # Read the names before the record, so that a past tree finds both in one scan.
     record = reader.record(tree, path)
-    if not tree.is_now and not reader.access.is_super:
-        current_of = reader.trees.current_record
-        names = [name for name in names if reader.access.may_list_child(tree.zxid, current_of(join(path, name)))]
-
+    names = reader.listable(tree, path, names)
     total = len(names)
     if wanted:
         matches = matcher(wanted)
@@ -180,11 +184,7 @@ def _redacted(reader: UserView, tree: TreeAt, path: bytes, record: bytes) -> byt
     if extras is None:
         return record
     acl = reader.acl(tree, path, record)
-    if acl == extras.acl:
-        return record
-    data = records_.data_of(record)
-    stat = records_.stat_of(record)
-    return records_.make(data, stat, acl, extras.owner, has_overflowed=extras.has_overflowed)
+    return record if acl == extras.acl else records_.with_extras(record, extras._replace(acl=acl))
 
 
 def search(reader: UserView, wanted: str, below: bytes, moment: str, *, in_values: bool) -> Iterator[dict[str, Any]]:

@@ -16,7 +16,7 @@ from zkstore.history.tree_at import TreeAt
 from zkstore.model import record as records_
 from zkstore.model import zxid as zxids
 from zkstore.model.integers import hex_text
-from zkstore.model.paths import ROOT, join, parent_of
+from zkstore.model.paths import ROOT, parent_of
 from zkstore.model.stat import Stat
 from zkstore.offline.inspection.origins import OriginNotes
 from zkstore.storage.lmdb_file.page_file import Rows
@@ -63,16 +63,11 @@ class _ReaderView:
         return self._names[path]
 
     def _listed(self, path: bytes) -> list[str]:
-        reader = self._reader
-        tree = self._tree
-        if records_.stat_of(reader.record(tree, path)).num_children > _CHILDREN_MAX:
+        if records_.stat_of(self._reader.record(self._tree, path)).num_children > _CHILDREN_MAX:
             return []
-        names = every = tree.names(path)
-        if not tree.is_now:
-            current_of = reader.trees.current_record
-            names = [name for name in every if reader.access.may_list_child(tree.zxid, current_of(join(path, name)))]
-            if len(names) < len(every):
-                self.has_gaps = True
+        every = self._tree.names(path)
+        names = self._reader.listable(self._tree, path, every)
+        self.has_gaps |= len(names) < len(every)
         return [values.text(name) for name in names]
 
     def read(self, paths: Sequence[str]) -> dict[str, tuple[bytes | None, Stat] | None]:
