@@ -27,6 +27,11 @@ def cursor_of(options: argparse.Namespace) -> bytes | None:
     return None if options.after is None else str(options.after).encode("utf-8", "surrogateescape")
 
 
+def cursor_at(path: bytes) -> str:
+    """Return the text that `cursor_of` reads as this path or name."""
+    return path.decode("utf-8", "surrogateescape")
+
+
 def view_of(source: Source, options: argparse.Namespace) -> View:
     """Return the tree at the zxid or time given by `--at`."""
     return source.view(None if options.at is None else source.resolve(options.at))

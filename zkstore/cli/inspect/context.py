@@ -3,8 +3,8 @@
 import argparse
 import shlex
 import sys
-from collections.abc import Callable, Iterator
-from typing import Final, NamedTuple
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any, Final, NamedTuple
 
 from zkstore.cli.common.screen import Screen
 from zkstore.offline.inspection import time_parsing
@@ -31,6 +31,20 @@ class Context(NamedTuple):
     screen: Screen
     asked_ms: int
     is_of_server: bool
+
+    def page[T: tuple[Any, ...]](self, entries: Iterable[T], cursor_of: Callable[[Any], str]) -> Iterator[T]:
+        """Yield as many entries as --limit allows, and then say how to continue if there are more.
+
+        Each entry begins with its key, which `cursor_of` turns into a cursor.
+        """
+        limit = self.screen.limit(self.options.limit)
+        last_key = None
+        for count, entry in enumerate(entries):
+            if count == limit:
+                self.print_next_page_hint(cursor_of(last_key))
+                return
+            last_key = entry[0]
+            yield entry
 
     def print_next_page_hint(self, cursor: str) -> None:
         """Print the last line of a page of output, which says how to continue after `cursor`."""

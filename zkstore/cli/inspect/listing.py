@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from zkstore.cli.common.parsing import Parser, non_negative
 from zkstore.cli.common.screen import Screen, data_value, path_text, preview, table, time_text
 from zkstore.cli.common.terminal import counted
-from zkstore.cli.inspect.arguments import PATH_HELP, cursor_of, path_of, record_of, traced_view_of
+from zkstore.cli.inspect.arguments import PATH_HELP, cursor_at, cursor_of, path_of, record_of, traced_view_of
 from zkstore.cli.inspect.context import Context
 from zkstore.model import record as records_
 from zkstore.model.paths import ROOT, join
@@ -45,7 +45,7 @@ def _ls(context: Context) -> int:
     for child, record in listed:
         if count == limit:
             _print(rows, screen, is_long=options.long)
-            context.print_next_page_hint(last.decode("utf-8", "surrogateescape"))
+            context.print_next_page_hint(cursor_at(last))
             return 0
         count += 1
         last = child
@@ -88,16 +88,8 @@ def _tree(context: Context) -> int:
     if isinstance(view, TracedView):
         view.select((), (path,))  # One trace then serves the whole walk.
     after = None if options.after is None else path_of(options.after)
-    limit = screen.limit(options.limit)
-    count = 0
-    last = b""
     branches = _branches(view, path, record_of(view, path), options.depth, after)
-    for each_path, record, lines in branches:
-        if count == limit:
-            context.print_next_page_hint(last.decode("utf-8", "surrogateescape"))
-            return 0
-        count += 1
-        last = each_path
+    for each_path, record, lines in context.page(branches, cursor_at):
         stat = records_.stat_of(record)
         if screen.is_json:
             screen.value({"path": path_text(each_path), **stat._asdict(), **data_value(records_.data_of(record))})

@@ -5,7 +5,7 @@ from itertools import chain, islice
 
 from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.screen import data_value, path_text, preview
-from zkstore.cli.inspect.arguments import cursor_of, path_of, read_progress, record_of, view_of
+from zkstore.cli.inspect.arguments import cursor_at, cursor_of, path_of, read_progress, record_of, view_of
 from zkstore.cli.inspect.context import Context
 from zkstore.errors import StorageError
 from zkstore.model import record as records_
@@ -88,13 +88,8 @@ def _search_history(context: Context, matches: Matches) -> int:
     if options.count:
         return _print_count(context, found)
 
-    skipped = int(options.after or 0)
-    limit = screen.limit(options.limit)
     count = 0
-    for zxid, path, data in islice(found, skipped, None):
-        if count == limit:
-            context.print_next_page_hint(str(skipped + count))
-            return 0
+    for _, (zxid, path, data) in context.page(islice(enumerate(found, 1), int(options.after or 0), None), str):
         count += 1
         if screen.is_json:
             screen.value({"zxid": f"{zxid:#x}", "path": path_text(path), **data_value(data)})
@@ -136,15 +131,9 @@ def _search_tree(context: Context, matches: Matches) -> int:
     if options.count:
         return _print_count(context, znodes)
 
-    limit = screen.limit(options.limit)
     count = 0
-    last = b""
-    for path, record in znodes:
-        if count == limit:
-            context.print_next_page_hint(last.decode("utf-8", "surrogateescape"))
-            return 0
+    for path, record in context.page(znodes, cursor_at):
         count += 1
-        last = path
         data = records_.data_of(record)
         if screen.is_json:
             screen.value({"path": path_text(path), **data_value(data)})

@@ -100,18 +100,13 @@ def _of_login(
 def run(context: Context) -> int:
     """Print one line per txn, oldest first."""
     source, options, screen = context.source, context.options, context.screen
-    limit = screen.limit(options.limit)
     count = 0
-    last = 0
     lines = _Lines(screen, source)
     txns, origins = selected(source, options, screen)
     entries = ((zxid, txn, origins.at(txn.session_id, zxid)) for zxid, txn in txns)
-    for zxid, txn, origin in deque(entries, min(options.tail, sys.maxsize)) if options.tail else entries:
-        if count == limit:
-            context.print_next_page_hint(zxids.text(last))
-            return 0
+    shown = deque(entries, min(options.tail, sys.maxsize)) if options.tail else entries
+    for zxid, txn, origin in context.page(shown, zxids.text):
         count += 1
-        last = zxid
         logged = source.as_logged(zxid, txn)
         if screen.is_json:
             screen.value({**_value(zxid, txn, logged), "origin": origin_value(origin)})
