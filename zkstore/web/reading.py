@@ -243,7 +243,7 @@ def _found(
     except NoAuthError, NoNodeError:
         return value if is_named else None
 
-    data = record[4 : 4 + max(0, int.from_bytes(record[:4], signed=True))]  # A record starts with its data's length.
+    data = records_.data_of(record) or b""
     if not wanted or not matches(data):
         return value if is_named else None
     text = data.decode("utf-8", "replace")

@@ -5,7 +5,7 @@ from typing import Any, Final
 
 from zkstore.model import record as records_
 from zkstore.model import zxid as zxids
-from zkstore.model.acl import OPEN_ACL, Acl
+from zkstore.model.acl import ADMIN, CREATE, DELETE, OPEN_ACL, READ, WRITE, Acl
 from zkstore.model.identity_names import identity_text, shown_id
 from zkstore.model.integers import hex_text
 from zkstore.model.origins import Origin
@@ -13,7 +13,7 @@ from zkstore.model.public import opens
 from zkstore.model.record import acl_of
 from zkstore.model.stat import Stat
 
-PERMISSIONS: Final = (("create", 4), ("delete", 8), ("read", 1), ("write", 2), ("admin", 16))
+PERMISSIONS: Final = (("create", CREATE), ("delete", DELETE), ("read", READ), ("write", WRITE), ("admin", ADMIN))
 DATA_BYTES_MAX: Final = 256 << 10
 """Larger data is truncated, and the browser fetches the whole value on demand."""
 

@@ -389,7 +389,8 @@ class Trial:
         record = self._group.now.znodes.get(self._on_server(self._znodes.record_path))
         if record is None:
             raise StoppedError(ENDED)
-        return record[1].czxid
+        _, stat = record
+        return stat.czxid
 
     # --- TRYING -----------------------------------------------------------------------------------
 

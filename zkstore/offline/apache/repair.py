@@ -24,6 +24,7 @@ from zkstore.common.progress import Progress
 from zkstore.errors import DamageError, DirectoryUnusableError
 from zkstore.model.integers import hex_text
 from zkstore.model.txns import paths_of
+from zkstore.model.zxid import epoch_of
 from zkstore.offline.apache import layout, snapshot_writer, startup
 from zkstore.offline.apache.log_index import follows
 from zkstore.offline.apache.past_trees import ConvertedImage, PastTree
@@ -166,7 +167,7 @@ def _epochs(source: ApacheSource) -> Epochs:
         return Epochs(accepted=0, current=0)
     home = source.homes.snapshots
     accepted, current = (max(layout.number_in(home / name) or 0, 0) for name in layout.EPOCH_FILES)
-    last_txn_epoch = source.info.end.zxid >> 32
+    last_txn_epoch = epoch_of(source.info.end.zxid)
     return Epochs(max(accepted, last_txn_epoch), current)
 
 

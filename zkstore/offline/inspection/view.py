@@ -21,6 +21,8 @@ from typing import Final
 from zkstore.common.checksum import crc32
 from zkstore.errors import DamageError, MovedOnError, StorageError
 from zkstore.model.paths import ROOT, join
+from zkstore.model.record import IMAGE_OVERHEAD, image_end
+from zkstore.model.stat import OWNER_FROM_END
 from zkstore.model.tree import DIGEST_MASK, session_digest
 from zkstore.offline.inspection.overlay import GUARD, Overlay, guarded
 from zkstore.offline.inspection.protocols import SegmentLog, TreeImage
@@ -34,6 +36,7 @@ Opener = Callable[[], TreeImage]
 
 _FEW_LEAVES: Final = 4  # LMDB pages per slice when listing children, where much of a large slice would be skipped
 _ATTEMPTS: Final = 5
+_NO_OWNER: Final = bytes(8)  # an ephemeral_owner of 0, which is compared without decoding the Stat
 
 
 class View:
@@ -86,11 +89,9 @@ class View:
         for rows in self.slices():
             znodes += len(rows)
             for path, record in rows:
-                # A record begins with its data's length in 4 bytes, which is -1 for null.
-                end = max(int.from_bytes(record[:4], signed=True), 0) + 4
-                data_bytes += len(path) + end - 4
-                owner = record[end + 44 : end + 52]  # ephemeral_owner, in the Stat that follows the data
-                ephemerals += owner != b"\0\0\0\0\0\0\0\0"
+                stat_end = image_end(record)
+                data_bytes += len(path) + stat_end - IMAGE_OVERHEAD
+                ephemerals += not record.startswith(_NO_OWNER, stat_end - OWNER_FROM_END)
         return TreeCounts(znodes, data_bytes, ephemerals)
 
     def check(self) -> None:

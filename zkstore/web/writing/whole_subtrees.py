@@ -85,7 +85,7 @@ def count_open(writer: Writer, top: str, acl: tuple[Acl, ...]) -> int:
         raise errors.NoAuthError(top)
     if not opens(acls.OPEN_ACL, acl):
         return 0
-    below = (row for rows in writer.tree.slices(path) for row in rows if row[0] != path)
+    below = ((each, record) for rows in writer.tree.slices(path) for each, record in rows if each != path)
     return sum(1 for each, record in below if opens(acl_of(record), acl) and is_reserved(each) == is_reserved(path))
 
 
