@@ -321,11 +321,11 @@ class _Run:
             self._omissions.append(Omission(path, reason))
 
     def _leave_behind(self, path: str, count: int) -> None:
-        loss = f"do not continue at {self._next_number(path)}: that takes {count:,} creates and deletes"
+        number, why = self._next_number(path), f"that takes {count:,} creates and deletes"
         if self._rules.allowance.allows_repeats or path in self._idle_containers:
-            self._warnings.append(f"sequential names below {path} {loss}")
+            self._warnings.append(f"sequential names below {path} do not continue at {number}: {why}")
         else:  # The plan could not know it: another client has recreated the znode, or it is outside the plan.
-            self._omissions.append(Omission(path, f"its sequential names {loss}"))
+            self._omissions.append(Omission(path, f"its sequential names do not continue at {number}: {why}"))
 
     @cached_property
     def _idle_containers(self) -> set[str]:

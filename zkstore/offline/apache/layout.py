@@ -62,16 +62,20 @@ class ApacheFiles(NamedTuple):
 
         `logged_zxid` is the last zxid in the logs, and `snapshot_zxid` is the zxid of the newest snapshot.
         """
-        what = "there is no log"
-        unless = ", unless the server is new, or was sent this snapshot and no txn since"
-        if self.logs or logged_zxid or any(file.name.startswith("log.") for file in self.unread):
-            # A member's snapshot may be newer than its logs, because the leader may have sent it. A standalone server
-            # (epoch 0) logs each txn first, so its logs must reach its snapshot.
-            if not 0 < logged_zxid < snapshot_zxid or epoch_of(snapshot_zxid):
-                return ""
-            what = f"the logs end at {logged_zxid:#x}, before the snapshot of {snapshot_zxid:#x}"
-            unless = ""
-        what += f", so any later writes are missing{unless}"
+        if not (self.logs or logged_zxid or any(file.name.startswith("log.") for file in self.unread)):
+            what = (
+                "there is no log, so any later writes are missing, unless the server is new, or was sent this snapshot"
+                " and no txn since"
+            )
+        # A member's snapshot may be newer than its logs, because the leader may have sent it. A standalone server
+        # (epoch 0) logs each txn first, so its logs must reach its snapshot.
+        elif 0 < logged_zxid < snapshot_zxid and not epoch_of(snapshot_zxid):
+            what = (
+                f"the logs end at {logged_zxid:#x}, before the snapshot of {snapshot_zxid:#x}, so any later writes are"
+                " missing"
+            )
+        else:
+            return ""
         if self.log_directory is not None:
             return f"{self.log_directory}: {what}. Is the right volume mounted there?"
         return f"{what}. If there is a dataLogDir, give --log-directory"
