@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from tests.waiting import DEADLINE_S, wait_until
+from zkstore import time_parsing
 from zkstore.client import connect_blocking
-from zkstore.offline.inspection import time_parsing
 from zkstore.testing.servers import Server
 
 

@@ -7,6 +7,7 @@ import argparse
 import shlex
 from typing import Final
 
+from zkstore import time_parsing
 from zkstore.cli import undo_output
 from zkstore.cli.common import web_access
 from zkstore.cli.common.parsing import Parser
@@ -17,7 +18,6 @@ from zkstore.errors import StorageError
 from zkstore.history.undo_preview import UndoPreview
 from zkstore.model import zxid as zxids
 from zkstore.model.escaping import escape_line
-from zkstore.offline.inspection import time_parsing
 from zkstore.restoring import choices
 from zkstore.restoring.executor import Outcome
 from zkstore.restoring.openings import Choice

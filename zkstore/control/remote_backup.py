@@ -16,7 +16,7 @@ from typing import BinaryIO, Final, NamedTuple
 
 import trio
 
-from zkstore import errors
+from zkstore import errors, time_parsing
 from zkstore.client import Client, connect_string
 from zkstore.client.history import HistoryDisabledError, HistoryFacts, Slice
 from zkstore.control import committed
@@ -26,7 +26,6 @@ from zkstore.limits import PASSWORD_BYTES
 from zkstore.model.tree import DIGEST_MASK, SessionRecord, session_digest
 from zkstore.offline.backup import backup_writer
 from zkstore.offline.backup.backup_writer import BackupSummary
-from zkstore.offline.inspection import time_parsing
 from zkstore.offline.inspection.report import Kind, Report
 from zkstore.offline.inspection.source_info import SourceInfo, ZxidRange
 from zkstore.protocol import segment as segments_

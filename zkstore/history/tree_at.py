@@ -3,10 +3,10 @@
 from collections.abc import Callable, Iterable
 from typing import Protocol
 
+from zkstore import time_parsing
 from zkstore.errors import StorageError
 from zkstore.history.past import PastTree
 from zkstore.model.zxid import COUNTER_MAX
-from zkstore.offline.inspection import time_parsing
 from zkstore.offline.inspection.source import Source
 
 RecordOf = Callable[[bytes], bytes | None]
@@ -30,7 +30,7 @@ class TreeAt(PastTree, Protocol):
 def zxid_of(when: str, end_zxid: int, source: Callable[[], Source]) -> int:
     """Resolve a point in time to a zxid, or raise StorageError.
 
-    `offline.inspection.time_parsing` defines the syntax. `source` is called only if the point is not plainly a zxid.
+    `time_parsing` defines the syntax. `source` is called only if the point is not plainly a zxid.
     The result is never after `end_zxid`, because the log of an ensemble member may contain uncommitted txns.
     """
     zxid = time_parsing.zxid_of(when)

@@ -15,9 +15,9 @@ import pytest
 from tests.offline.inspection.command_line import run
 from tests.offline.inspection.directories import EPOCH, OTHER_SESSION, START_MS, Made, make
 from tests.storage.histories import History, create
+from zkstore import time_parsing
 from zkstore.cli.inspect.program import COMMANDS
 from zkstore.cli.main import main as zkstore
-from zkstore.offline.inspection import time_parsing
 from zkstore.storage.store import Store
 
 pytestmark = pytest.mark.thorough

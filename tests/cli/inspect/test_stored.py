@@ -11,10 +11,10 @@ from tests.offline.inspection.directories import Made, make
 from tests.storage.histories import History, create
 from zkstore.cli.common.screen import Screen
 from zkstore.cli.inspect import summary
-from zkstore.offline.inspection.time_parsing import time_text
 from zkstore.protocol import segment
 from zkstore.server.health.large_znodes import LargeZnodes
 from zkstore.storage.store import Store
+from zkstore.time_parsing import time_text
 
 
 @pytest.fixture(scope="module")

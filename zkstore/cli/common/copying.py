@@ -14,6 +14,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from typing import Final
 
+from zkstore import time_parsing
 from zkstore.cli.common import live_source
 from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.progress import progress_to_stderr
@@ -25,7 +26,6 @@ from zkstore.control.committed import (
     why_not_live,
 )
 from zkstore.offline import any_source
-from zkstore.offline.inspection import time_parsing
 from zkstore.offline.inspection.report import Kind, Report
 from zkstore.offline.inspection.source import Source
 from zkstore.offline.inspection.source_info import SourceInfo

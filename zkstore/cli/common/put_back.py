@@ -5,12 +5,12 @@ import sys
 from collections.abc import Callable, Sequence
 from typing import Final
 
+from zkstore import time_parsing
 from zkstore.history import deletions, floods
 from zkstore.history.deleted_records import DeletedRecords
 from zkstore.history.deletions import Deletion, Selection
 from zkstore.model import zxid as zxids
 from zkstore.model.paths import text_of
-from zkstore.offline.inspection import time_parsing
 from zkstore.offline.inspection.source_info import ZxidRange
 
 LISTING: Final = "`zkstore inspect SOURCE deleted --all`"

@@ -17,7 +17,7 @@ from zkstore.model.escaping import escape_line
 from zkstore.model.identity_names import identity_text
 from zkstore.model.origins import Origin
 from zkstore.model.paths import text_of
-from zkstore.offline.inspection.time_parsing import time_text as time_text
+from zkstore.time_parsing import time_text as time_text
 
 _CODES: Final = {"bold": "1", "dim": "2", "red": "31", "green": "32", "yellow": "33", "blue": "34", "cyan": "36"}
 _EIGHTHS: Final = " ▏▎▍▌▋▊▉"

@@ -6,8 +6,8 @@ import sys
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Final, NamedTuple
 
+from zkstore import time_parsing
 from zkstore.cli.common.screen import Screen
-from zkstore.offline.inspection import time_parsing
 from zkstore.offline.inspection.source import Source
 
 _TIME_OPTIONS: Final = frozenset({"--at", "--from", "--to"})

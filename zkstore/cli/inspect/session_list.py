@@ -15,10 +15,10 @@ from zkstore.model.sessions import without_tombstones
 from zkstore.model.txns import paths_of
 from zkstore.offline.inspection.origins import OriginNotes
 from zkstore.offline.inspection.source import NO_LOG
-from zkstore.offline.inspection.time_parsing import require_zxid
 from zkstore.offline.inspection.tree_usage import ephemerals_by_session
 from zkstore.offline.inspection.txn_listing import list_txns
 from zkstore.offline.inspection.znode_versions import SessionTracker
+from zkstore.time_parsing import require_zxid
 
 _PATHS_SHOWN_MAX = 3
 

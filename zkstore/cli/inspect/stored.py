@@ -14,7 +14,7 @@ from zkstore.model.escaping import escape_line
 from zkstore.offline.apache.source import ApacheSource
 from zkstore.offline.inspection.image_times import image_time_ms
 from zkstore.offline.inspection.source import Source
-from zkstore.offline.inspection.time_parsing import require_zxid, time_text
+from zkstore.time_parsing import require_zxid, time_text
 
 # The widths are fixed, so that millions of segments can be printed while they are read.
 _SEGMENT_LINE: Final = "{first_zxid:<14}  {zxid:<14}  {txns:>7}  {bytes:>10}  {crc:<8}  {kept_in}"

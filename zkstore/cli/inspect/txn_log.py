@@ -8,6 +8,7 @@ from datetime import datetime
 from functools import cache
 from typing import Any
 
+from zkstore import time_parsing
 from zkstore.cli.common.acl_format import shown_acl
 from zkstore.cli.common.parsing import positive
 from zkstore.cli.common.screen import Screen, data_value, origin_text, origin_value, path_text, preview
@@ -24,7 +25,7 @@ from zkstore.model.integers import hex_text, signed64
 from zkstore.model.origins import Origin
 from zkstore.model.record import ttl_ms_of
 from zkstore.model.txns import CreateTxn, SetDataTxn, Txn, paths_of
-from zkstore.offline.inspection import time_parsing, txn_listing
+from zkstore.offline.inspection import txn_listing
 from zkstore.offline.inspection.origins import OriginNotes
 from zkstore.offline.inspection.source import NO_LOG, Source
 

@@ -8,9 +8,9 @@ from zkstore.cli.shell.shell import Shell
 from zkstore.cli.shell.syntax import CommandLine, UsageError
 from zkstore.errors import HistoryError, NoNodeError, RequestError, SessionExpiredError, SessionLostError
 from zkstore.model.stat import Stat
+lazy from zkstore import time_parsing
 lazy from zkstore.cli.shell.live_shell import LiveShell
 lazy from zkstore.client.resumable_watch import ResumableWatch
-lazy from zkstore.offline.inspection import time_parsing
 
 AT = "--at"
 FROM = "--from"

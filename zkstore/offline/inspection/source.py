@@ -17,22 +17,23 @@ from functools import cache
 from pathlib import Path
 from typing import Any, Final
 
+from zkstore import time_parsing
 from zkstore.errors import DamageError, MovedOnError, StorageError
 from zkstore.model import zxid as zxids
 from zkstore.model.txns import Txn
-from zkstore.offline.inspection import backup_file, directory_info, time_parsing
+from zkstore.offline.inspection import backup_file, directory_info
 from zkstore.offline.inspection.origins import OriginNotes
 from zkstore.offline.inspection.protocols import SegmentLog
 from zkstore.offline.inspection.roll_forward import ReplayResult, roll_forward
 from zkstore.offline.inspection.source_info import SourceInfo
 from zkstore.offline.inspection.source_kind import Identity, SourceKind, identify
 from zkstore.offline.inspection.stored_image import StoredImage
-from zkstore.offline.inspection.time_parsing import time_text
 from zkstore.offline.inspection.traced_view import TracedView, TracedViews
 from zkstore.offline.inspection.view import Opener, View, replaced_error
 from zkstore.protocol import segment as segments_
 from zkstore.protocol.segment import Segment
 from zkstore.storage import segment_chain
+from zkstore.time_parsing import time_text
 
 _READ_AHEAD_MAX = 256  # segments
 _READ_AHEAD_BYTES = 1 << 20

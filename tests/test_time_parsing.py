@@ -8,9 +8,9 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from zkstore import time_parsing
 from zkstore.cli.shell.formatting import java_date
 from zkstore.errors import StorageError
-from zkstore.offline.inspection import time_parsing
 
 NOW = datetime(2026, 3, 10, 15, 30).astimezone()
 NOW_MS = round(NOW.timestamp() * 1000)
