@@ -1,8 +1,8 @@
 """Finds a few past znodes without rebuilding the whole tree, so that the web UI's time slider responds quickly.
 
 A `ZnodeTracer` reads the txns since the last checkpoint or snapshot once, for many points in time. Where it has no
-answer, the whole tree at that zxid is rebuilt.
-
+answer, the whole tree at that zxid is rebuilt. A `TracedView` would be too slow for the slider: it scans the log again
+to confirm each changed znode by the digests, and it lists a znode's children by reading the whole subtree.
 A znode is *opened* if the names of its children are wanted too. `info.reach` lists the ranges of zxids in which the
 history has no gap, oldest first.
 """
