@@ -67,7 +67,7 @@ def test_a_link_that_breaks_ends_the_role_and_nobody_waits_for_the_leaders_vote(
     script = joining()
     script.role.on_link_broken(LINK)
     assert script.core.leaving == "the link to the leader, server 3, broke"
-    assert script.core.verdict is Verdict.GONE
+    assert script.core.leaving_cause.verdict is Verdict.GONE
 
 
 def test_a_leader_that_names_no_epoch_or_is_silent_is_left() -> None:

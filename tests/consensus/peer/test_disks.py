@@ -4,6 +4,7 @@ import pytest
 
 from tests.consensus.harness import World, make_chain, members, started
 from zkstore.consensus import effects as fx
+from zkstore.consensus.reasons import Reason
 from zkstore.protocol import messages
 
 EPOCH = 1 << 32
@@ -51,7 +52,7 @@ def test_a_leader_whose_disk_is_full_gives_up_and_comes_back_as_a_follower() -> 
     old.pending_disk.clear()
     old.call("on_disk_failed", lost, True, "no space left")
     assert old.peer.state.role == messages.LOOKING and fx.Dropped(0) in old.story
-    assert fx.Look("the disk is full: no space left") in old.story
+    assert fx.Look("the disk is full: no space left", Reason.DISK_FULL) in old.story
     world.run(2_000)
     assert world.leader() is not old and not old.peer.state.is_electing, "without a disk it does not even vote"
     old.is_slow = False

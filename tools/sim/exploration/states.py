@@ -36,7 +36,7 @@ _IGNORED: Final = frozenset(
         "meter",
         "_lacking",
         "evidence",
-        "verdict",
+        "leaving_cause",
         "_last_leader",
         "last_stall",
         "out",

@@ -27,7 +27,7 @@ def test_effects_and_messages_are_formatted_briefly() -> None:
     segment = segments.encode([txn], prev_zxid=0, first_zxid=1 << 32 | 1, digest_zxid=0, digest=0, prev_crc=0)
     assert show(Append(segment)) == f"Append(segment=[0x100000001..0x100000001 crc {segment.crc:08x}])"
     assert show(Ack(ACK, 0x100000002)) == "Ack(zxid=0x100000002)"
-    assert show(Look("a reason")) == "Look(reason=a reason)"
+    assert show(Look("a reason")) == "Look(reason=a reason, cause=None)"
     assert show(b"\0" * 100) == "<100 bytes>"
     assert show(b"\1\2") == "0102"
     assert show(tuple(range(9))) == "<9>"
