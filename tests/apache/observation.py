@@ -77,9 +77,9 @@ class Observation:
         )
         self.serve = ManualPort(replica).run
         replica.apply_hook = self.witness = DigestCheck(replica, self.differences.append)
-        settings = harness.PeerSettings(OBSERVER, bytes(15) + b"o")
+        settings = harness.PeerSettings(OBSERVER, bytes(15) + b"o", follows_apache=True)
         settings = settings._replace(ability=settings.ability._replace(keeps_connections=False))  # as in `boot`
-        self.member = Member(settings, self.config, state, self.disk, replica, tail, names_members=False)
+        self.member = Member(settings, self.config, state, self.disk, replica, tail)
         self.link: int | None = None
         self.interpreter: LeaderAdapter | None = None
         self.disk_queue: deque[fx.DiskEffect] = deque()
