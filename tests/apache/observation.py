@@ -211,7 +211,7 @@ class Observation:
 
     def _bring(self) -> None:
         assert self.interpreter is not None
-        arriving, self.interpreter.arriving = self.interpreter.arriving, None
+        arriving = self.interpreter.take_arriving()
         if arriving is not None:
             assert self.link is not None
             arrival = ConvertedSnapshot(arriving)

@@ -77,7 +77,7 @@ class LeaderAdapter:
     Attributes:
         to_leader, to_learner: The pending output for each side, which the caller takes.
         epoch: The leader's epoch, once it is known.
-        arriving: A snapshot that the caller must convert, pass to the learner, and then reset to None.
+        arriving: A snapshot that the caller must take, convert, and pass to the learner.
         is_exact: Whether each txn gets its own segment, so that the digest can be compared after each.
         members: The leader's ensemble as in /zookeeper/config, or b"" if it is not sent (ZooKeeper 3.4).
         barrier_zxid: The end of the log when the reply to `send_barrier` arrived, or None before that.
@@ -170,6 +170,16 @@ class LeaderAdapter:
         """Send a no-op request, whose reply shows that everything the leader sent earlier has arrived."""
         self.barrier_zxid = None
         self.to_leader.append(self._requests.barrier().encode())
+
+    def take_arriving(self) -> ReceivedSnapshot | None:
+        """Return the snapshot that has arrived since the last call, if any."""
+        arriving, self.arriving = self.arriving, None
+        return arriving
+
+    def take_lag_replies(self) -> int:
+        """Return how many replies to `send_lag_request` have arrived since the last call."""
+        replies, self.lag_replies = self.lag_replies, 0
+        return replies
 
     @property
     def may_send_lag_request(self) -> bool:

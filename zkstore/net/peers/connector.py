@@ -58,7 +58,6 @@ class Connector:
         self._log = log
         self._certificates = certificates
         self._dials_tls = dials_tls
-        self._refusals: dict[PeerConnection, PeerFailureKind] = {}  # from `refused` until `failed`
 
     async def dial_link(self, link: int, server_id: int) -> None:
         """Dial once, and put the result in `arrivals`."""
@@ -120,9 +119,8 @@ class Connector:
             if (dialler := self._gossip().dialler(connection.server_id)) is not None:
                 dialler.destination.prefer(connection.target)
 
-    def failed(self, connection: PeerConnection, reason: str | None) -> None:
+    def failed(self, connection: PeerConnection, reason: str | None, kind: PeerFailureKind) -> None:
         """Record that a connection has ended in its handshake, or has fallen silent."""
-        kind = self._refusals.pop(connection, PeerFailureKind.NO_ANSWER)
         dialler = self._gossip().dialler(connection.server_id)
         if connection.target is not None and dialler is not None:
             dialler.destination.demote(connection.target)
@@ -131,7 +129,6 @@ class Connector:
 
     def refused(self, connection: PeerConnection, error: ProtocolError, admission: PeerAdmission) -> None:
         """Record that the other server is running, although one of the two sides has refused the handshake."""
-        self._refusals = {connection: kind_of_refusal(error)}
         if connection.is_dialled and not isinstance(error, WrongServerError):
             admission.note_heard(connection.server_id)
         elif not connection.is_dialled and isinstance(error, TlsError):
