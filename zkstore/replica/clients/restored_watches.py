@@ -31,7 +31,7 @@ _Missed = list[tuple[EventType, bytes]]
 @compiled
 def restore(replica: ReplicaState, connection: ClientConnection, request: SetWatches2, size: i64) -> bytes | FrozenRead:
     """Serve a request of `size` bytes. Return its empty response, or a read that does the work."""
-    count: i64 = sum(map(len, request[1:]))  # Every field after `relative_zxid` is a list of paths.
+    count: i64 = sum(map(len, _path_lists(request)))
     if count > replica.settings.slices.items:
         return _SlicedRestore(replica, connection, request, size + _HELD_PATH_BYTES * count)
     _reserve(replica, connection, request)
@@ -45,6 +45,11 @@ def restore(replica: ReplicaState, connection: ClientConnection, request: SetWat
     if missed:
         _send_missed(replica, connection, replica.tree.roles.added_to(connection.identities), missed, replica.tree)
     return b""
+
+
+@compiled
+def _path_lists(request: SetWatches2) -> tuple[tuple[bytes, ...], ...]:
+    return request.data, request.exist, request.child, request.persistent, request.persistent_recursive
 
 
 class _SlicedRestore(FrozenRead):
@@ -99,7 +104,7 @@ def _reserve(replica: ReplicaState, connection: ClientConnection, request: SetWa
     An error reply would not do: clients ignore errors of setWatches, and would wait for events forever.
     """
     # Persistent watches count twice: a plain one is in two tables, a recursive one in a table and an index.
-    lists = (*request[1:], request.persistent, request.persistent_recursive)
+    lists = (*_path_lists(request), request.persistent, request.persistent_recursive)
     size: i64 = WATCH_BYTES * sum(map(len, lists)) + sum([sum(map(len, paths)) for paths in lists])
     size += (RECURSIVE_WATCH_BYTES - 2 * WATCH_BYTES) * len(request.persistent_recursive)
     replica.memory.allow_restored(connection, size)

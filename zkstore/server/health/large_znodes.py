@@ -6,6 +6,7 @@ sizes are read from the current tree, so a znode that has shrunk is dropped at o
 
 from collections.abc import Callable, Iterator
 from itertools import compress, repeat
+from operator import ge
 from typing import Final
 
 import trio
@@ -69,8 +70,7 @@ class LargeZnodes:
             parent = parents.pop()
             paths = list(self._tree().children.get(parent, ()))  # A dict cannot be iterated while it changes.
             count = len(paths)
-            # A reply lists each child's path with a length prefix, and without the parent's part.
-            list_bytes = count * (INT32.size - len(join(parent, b"")))
+            path_bytes = 0
             visited += _PARENT_ZNODES
 
             while True:
@@ -79,13 +79,12 @@ class LargeZnodes:
                     yield
                 if not paths:
                     break
-                room = SLICE_ZNODES - visited
-                batch = paths[-room:]
-                del paths[-len(batch) :]
+                batch = _pop_many(paths, SLICE_ZNODES - visited)
                 visited += len(batch)
-                list_bytes += sum(map(len, batch))
+                path_bytes += sum(map(len, batch))
                 parents += self._visit(batch)
 
+            list_bytes = _list_bytes(parent, count, path_bytes)
             if count and list_bytes >= self._bytes_min:
                 self._bytes_per_child[parent] = list_bytes / count
             else:
@@ -97,10 +96,24 @@ class LargeZnodes:
     def _visit(self, paths: list[bytes]) -> list[bytes]:
         """Record the znodes that may have a large value, and return the znodes that have children.
 
-        This uses `map` and `filter` with built-in methods, so that the loops run in C.
+        This uses `map` and `filter` with built-in functions, so that the loops run in C.
         """
         tree = self._tree()
-        lengths = map(len, map(tree.records.get, paths, repeat(b"")))
-        # Keep the paths whose record has at least `_bytes_min` bytes. A record is the value with its Stat and ACL.
-        self._values.update(compress(paths, map(self._bytes_min.__le__, lengths)))
-        return list(filter(tree.children.__contains__, paths))
+        record_lengths = map(len, map(tree.records.get, paths, repeat(b"")))  # A record is longer than its value.
+        are_large = map(ge, record_lengths, repeat(self._bytes_min))
+        self._values.update(compress(paths, are_large))
+        has_children = tree.children.__contains__
+        return list(filter(has_children, paths))
+
+
+def _pop_many(paths: list[bytes], count: int) -> list[bytes]:
+    """Remove and return the last `count` paths, or all if there are fewer. `count` must be positive."""
+    taken = paths[-count:]
+    del paths[-count:]
+    return taken
+
+
+def _list_bytes(parent: bytes, count: int, path_bytes: int) -> int:
+    """Return the size of a reply that lists `count` children, whose whole paths have `path_bytes` in all."""
+    name_bytes = path_bytes - count * len(join(parent, b""))
+    return name_bytes + count * INT32.size
