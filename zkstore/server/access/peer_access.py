@@ -3,6 +3,7 @@
 import logging
 from collections.abc import Sequence
 from ipaddress import ip_address
+from typing import Final
 
 from zkstore.consensus.membership import host_and_port
 from zkstore.net.listeners import Encryption, Listener
@@ -10,7 +11,27 @@ from zkstore.server.config.ensemble_config import EnsembleConfig
 
 logger = logging.getLogger(__name__)
 
-_FULL_ACCESS = "can join as a server, and read and write everything"
+_NO_SECRET: Final = (
+    "anybody who reaches the port for other servers (%s) can join as a server, and read and write everything. Give all"
+    " servers one secret (zkstore.ensembleSecretFile; zkstore.ensembleSecretOptional=true lets you do so one by one),"
+    " or certificates (sslQuorum=true), or have a firewall let in the other servers only"
+)
+_NO_SECRET_WITH_TLS: Final = (
+    "anybody who has a certificate from the servers' authority and reaches the port for other servers (%s) can join as"
+    " a server, and read and write everything. Give all servers one secret (zkstore.ensembleSecretFile;"
+    " zkstore.ensembleSecretOptional=true lets you do so one by one), or have an authority that issues certificates"
+    " for these servers only"
+)
+_OPTIONAL_SECRET: Final = (
+    "zkstore.ensembleSecretOptional=true: servers are let in without the ensemble's secret, too, so anybody who reaches"
+    " the port for other servers (%s) can join as a server, and read and write everything. Remove the setting once all"
+    " servers have the secret"
+)
+_OPTIONAL_SECRET_WITH_TLS: Final = (
+    "zkstore.ensembleSecretOptional=true: servers are let in without the ensemble's secret, too, so anybody who has a"
+    " certificate from the servers' authority and reaches the port for other servers (%s) can join as a server, and"
+    " read and write everything. Remove the setting once all servers have the secret"
+)
 
 
 def admits_non_members(config: EnsembleConfig, *, reconfig_enabled: bool) -> bool:
@@ -31,29 +52,10 @@ def warn_if_open(config: EnsembleConfig, listeners: Sequence[Listener], *, admit
     where = " and ".join(host_and_port(*place) for place in places)
     is_reachable_remotely = not all(ip_address(host.partition("%")[0]).is_loopback for host, _ in places)
 
-    who = "anybody who"
-    advice = "or certificates (sslQuorum=true), or have a firewall let in the other servers only"
-    is_open = True
-    if config.encryption is Encryption.TLS:
-        who = "anybody who has a certificate from the servers' authority and"
-        advice = "or have an authority that issues certificates for these servers only"
-        is_open = admits_non_members or config.tls is None or not config.tls.checks_callers
+    has_tls = config.encryption is Encryption.TLS
+    is_open = not has_tls or admits_non_members or config.tls is None or not config.tls.checks_callers
 
-    if config.secret is not None:
-        if config.secret.is_optional:
-            logger.warning(
-                "zkstore.ensembleSecretOptional=true: servers are let in without the ensemble's secret, too, so %s "
-                "reaches the port for other servers (%s) %s. Remove the setting once all servers have the secret",
-                who,
-                where,
-                _FULL_ACCESS,
-            )
-    elif is_open and is_reachable_remotely:
-        logger.warning(
-            "%s reaches the port for other servers (%s) %s. Give all servers one secret "
-            "(zkstore.ensembleSecretFile; zkstore.ensembleSecretOptional=true lets you do so one by one), %s",
-            who,
-            where,
-            _FULL_ACCESS,
-            advice,
-        )
+    if config.secret is None and is_open and is_reachable_remotely:
+        logger.warning(_NO_SECRET_WITH_TLS if has_tls else _NO_SECRET, where)
+    elif config.secret is not None and config.secret.is_optional:
+        logger.warning(_OPTIONAL_SECRET_WITH_TLS if has_tls else _OPTIONAL_SECRET, where)

@@ -224,13 +224,19 @@ def expiry_warnings(by_port: Mapping[str, Certificates | None], now_ms: int, day
     for expiry, (*others, last) in sorted(ports.items()):
         where = f"{', '.join(others)} and {last} ports" if others else f"{last} port"
         when = f"{'expires' if expiry.time_ms > now_ms else 'expired'} at {_time_text(expiry.time_ms)}"
-        text = f"{_shown(expiry.subject)} {when}; renew it for the {where}"
+        name = _shown(expiry.subject)
         if expiry.is_list:
-            text = f"the revocation list of {text}, or all certificates of that authority are refused"
+            text = (
+                f"the revocation list of {name} {when}; renew it for the {where}, or all certificates of that authority"
+                " are refused"
+            )
         elif expiry in needed:
-            text = f"the certificate {text}"
+            text = f"the certificate {name} {when}; renew it for the {where}"
         else:
-            text = f"the trusted authority {text}, or remove it if nobody has its certificates"
+            text = (
+                f"the trusted authority {name} {when}; renew it for the {where}, or remove it if nobody has its"
+                " certificates"
+            )
         yield HealthWarning(WarningKind.CERTIFICATE, text, time_ms=expiry.time_ms)
 
 

@@ -329,9 +329,9 @@ def consequence(mode: str, *, is_tight: bool) -> str:
 def advice(reserved_bytes: int) -> str:
     """Return the advice that follows `consequence` in the log message at the limit."""
     reserved = reserved_bytes >> 20
-    kept = f" The last {reserved} MiB are reserved for checkpoints and requests in flight." if reserved else ""
+    kept = f"The last {reserved} MiB are reserved for checkpoints and requests in flight. " if reserved else ""
     return (
-        f".{kept} Reads, deletes and small writes still work. Delete znodes, or raise the limit (the container's, or"
+        f"{kept}Reads, deletes and small writes still work. Delete znodes, or raise the limit (the container's, or"
         " --memory-bytes-max)"
     )
 
