@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import asynccontextmanager, contextmanager, nullcontext
 from dataclasses import replace
 from functools import partial
 from typing import Final
@@ -24,7 +24,6 @@ lazy from zkstore.admin.four_letter_words import FourLetterWords
 lazy from zkstore.admin.metrics import port
 lazy from zkstore.net.tls.certificates import Certificates
 lazy from zkstore.server.audit import log
-lazy from zkstore.server.audit.log import AuditLog
 
 logger = logging.getLogger(__name__)
 
@@ -40,7 +39,7 @@ async def opened(
     Yields a callback, to be called with the service once it has recovered.
     """
     began_s = trio.current_time()
-    with _audit_log(config) as audit:
+    with log.opened(config) if config.audit_enabled else nullcontext() as audit:
         async with (
             _admin_port(config, show) as attach_admin_port,
             _metrics_port(config) as attach_metrics_port,
@@ -96,15 +95,6 @@ def word_handlers(config: Config, view: ServerView) -> Mapping[bytes, FourLetter
         return guarded_pieces(word, reply) if isinstance(reply, Iterator) else reply
 
     return {word: partial(handle, word) for word in map(str.encode, FOUR_LETTER_WORDS)}
-
-
-@contextmanager
-def _audit_log(config: Config) -> Iterator[AuditLog | None]:
-    if config.audit_enabled:
-        with log.opened(config) as audit:
-            yield audit
-    else:
-        yield None
 
 
 @asynccontextmanager

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable
 from struct import Struct
 from typing import Final, NamedTuple
 
+from zkstore.apache.tree import UNCOUNTED
 from zkstore.common.checksum import crc32
 from zkstore.model.integers import unpack_int32
 from zkstore.model.paths import ROOT, parent_of
@@ -31,8 +32,6 @@ There are never this many txns in flight. Digests pile up only for txns that a l
 _KEPT_EVERY_TXNS: Final = 128
 _KEPT_MAX: Final = 1024
 
-
-_UNCOUNTED: Final = b"/zookeeper/"
 
 # Offsets from the end of a Stat: ctime and mtime at 52, cversion at 32, numChildren at 12, pzxid at 8.
 _COUNTS: Final = Struct(">i16xi")  # cversion, numChildren
@@ -125,7 +124,7 @@ class ApacheDigest:
         total = 0
         for path in paths:
             record = records.get(path)
-            if record is None or path.startswith(_UNCOUNTED):
+            if record is None or path.startswith(UNCOUNTED):
                 continue
 
             (length,) = unpack_int32(record)

@@ -226,7 +226,7 @@ def write_back(descriptor: int, at: int, length: int) -> bool:
 
 def _sync_file_range(descriptor: int, at: int, length: int, flags: int) -> bool:
     """Call sync_file_range(2). Return False if the C library or the file system lacks it."""
-    if _c_function("sync_file_range") is None:
+    if c_function("sync_file_range") is None:
         return False
     return _call("sync_file_range", descriptor, ctypes.c_int64(at), ctypes.c_int64(length), flags)
 
@@ -237,7 +237,7 @@ def is_in_memory(descriptor: int) -> bool:
 
 
 def _file_system_of(descriptor: int) -> int:
-    fstatfs = _c_function("fstatfs") if _is_linux() else None
+    fstatfs = c_function("fstatfs") if _is_linux() else None
     if fstatfs is None:
         return 0
     fields = (ctypes.c_long * 32)()  # Larger than struct statfs. The first field is the type.
@@ -246,7 +246,7 @@ def _file_system_of(descriptor: int) -> int:
 
 def _call(name: str, *arguments: object) -> bool:
     """Call a C library function. Return False if the library or the file system lacks it. Raises OSError."""
-    if (function := _c_function(name)) is None:
+    if (function := c_function(name)) is None:
         return False
     if not function(*arguments):
         return True
@@ -256,7 +256,8 @@ def _call(name: str, *arguments: object) -> bool:
 
 
 @cache
-def _c_function(name: str) -> Callable[..., int] | None:
+def c_function(name: str) -> Callable[..., int] | None:
+    """Return a function of the C library, or None if it has no such function."""
     try:
         return ctypes.CDLL(None, use_errno=True)[name]
     except AttributeError, ImportError, OSError:
@@ -472,8 +473,7 @@ def can_have_extension() -> bool:
 
 def usable_cores() -> int:
     """Return the number of cores that this process may run on."""
-    affinity = getattr(os, "sched_getaffinity", None)
-    return (os.cpu_count() or 1) if affinity is None else len(affinity(0))
+    return os.process_cpu_count() or 1
 
 
 def clock_ns() -> int:
@@ -571,9 +571,6 @@ def ended_child() -> int:
 _PR_SET_PDEATHSIG: Final = 1  # linux/prctl.h
 _PR_SET_CHILD_SUBREAPER: Final = 36
 _SI_KERNEL: Final = 0x80
-_LOCAL_COLUMN: Final = 1  # in /proc/net/tcp
-_REMOTE_COLUMN: Final = 2
-_INODE_COLUMN: Final = 9
 
 _AF_NETLINK: Final = 16
 _NETLINK_SOCK_DIAG: Final = 4
@@ -597,7 +594,7 @@ def die_with_parent() -> None:
 
 
 def _prctl(option: int, value: int) -> None:
-    prctl = _c_function("prctl") if _is_linux() else None
+    prctl = c_function("prctl") if _is_linux() else None
     if prctl is not None:
         prctl(option, *map(ctypes.c_ulong, (value, 0, 0, 0)))
 
@@ -620,23 +617,6 @@ def parents_of_processes() -> dict[int, int]:
                 rows.append([folder.name.encode(), *after_name.split()[:2]])  # the pid, the state and the parent's pid
     complete = [row for row in rows if len(row) == 3]
     return {int(pid): int(parent) for pid, state, parent in complete if not state.startswith(b"Z")}  # Z is a zombie.
-
-
-def owners_of_connection(pids: Iterable[int], port: int, peer_port: int) -> set[int]:
-    """Return those processes that have the TCP connection from `port` to `peer_port` open; none if that is unknown."""
-    sockets, owners = set(), set()
-    for table in ("tcp", "tcp6"):  # Java connects to IPv4 addresses by IPv6 sockets.
-        with suppress(OSError):
-            for row in map(str.split, (OWN_PROCESS / "net" / table).read_text().splitlines()):
-                if row[_LOCAL_COLUMN].endswith(f":{port:04X}") and row[_REMOTE_COLUMN].endswith(f":{peer_port:04X}"):
-                    sockets.add(f"socket:[{row[_INODE_COLUMN]}]")
-    for pid in pids:
-        with suppress(OSError):
-            for link in list((PROCESSES / str(pid) / "fd").iterdir()):
-                with suppress(OSError):
-                    if link.readlink().name in sockets:
-                        owners.add(pid)
-    return owners
 
 
 class SocketUsers:

@@ -13,7 +13,7 @@ import os
 import secrets
 import shutil
 from collections.abc import Callable, Iterator
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -190,13 +190,10 @@ def _znodes_before_log(store: Store, wanted: ForgetTarget) -> Iterator[tuple[byt
     for snapshot in store.snapshots.all():
         with suppress(DamageError):
             snapshots.check(snapshot)
-            env = snapshots.open_image(snapshot.path)
-            try:
+            with closing(snapshots.open_image(snapshot.path)) as env:
                 for path, record in tree_image.znodes(env):
                     if wanted.covers(path) and records_.stat_of(record).mzxid <= start_zxid:
                         yield path, record
-            finally:
-                env.close()
             return
 
 

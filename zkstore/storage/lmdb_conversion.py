@@ -4,6 +4,7 @@ Each new file is synced, and then renamed over the old one.
 """
 
 import shutil
+from contextlib import closing
 from pathlib import Path
 from typing import Final
 
@@ -73,13 +74,10 @@ def _copy(source: Path, target: Path) -> None:
         new = lmdb_version.open_environment(
             str(target), subdir=False, lock=False, mode=0o600, map_size=map_bytes, max_dbs=_DATABASES_MAX
         )
-        try:
-            with old.begin() as view, new.begin(write=True) as batch:
-                for name in list(view.cursor().iternext(values=False)):
-                    rows = view.cursor(db=old.open_db(name, txn=view, create=False))
-                    batch.cursor(db=new.open_db(name, txn=batch)).putmulti(rows, append=True)
-        finally:
-            new.close()
+        with closing(new), old.begin() as view, new.begin(write=True) as batch:
+            for name in list(view.cursor().iternext(values=False)):
+                rows = view.cursor(db=old.open_db(name, txn=view, create=False))
+                batch.cursor(db=new.open_db(name, txn=batch)).putmulti(rows, append=True)
         with storage_errors(target):
             sync_file(target)
     except lmdb.Error as error:

@@ -15,7 +15,7 @@ import errno
 import os
 import shutil
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, suppress
 from pathlib import Path
 from threading import Lock, Thread
 from typing import Any, Final
@@ -356,12 +356,9 @@ def _create(file: Path, databases: tuple[bytes, ...], map_bytes: int) -> None:
         env = lmdb_version.open_environment(
             str(temporary), subdir=False, lock=False, mode=0o600, map_size=map_bytes, max_dbs=len(databases)
         )
-        try:
-            with env.begin(write=True) as batch:
-                for name in databases:
-                    env.open_db(name, txn=batch)
-        finally:
-            env.close()
+        with closing(env), env.begin(write=True) as batch:
+            for name in databases:
+                env.open_db(name, txn=batch)
         temporary.rename(file)
         sync_directory(file.parent)
 

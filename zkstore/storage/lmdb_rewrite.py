@@ -8,7 +8,7 @@ Before that, the copy is read back from the disk and verified.
 import os
 import shutil
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from itertools import chain
 from pathlib import Path
 from typing import Final
@@ -236,13 +236,10 @@ def rewrite_image(
         mark = tree_image.read_mark(source)
         if mark is None:
             raise DamageError("there is no finished image", where=path)
-        target = Environment(temp_path, tree_image.DATABASES, map_bytes=INITIAL_MAP_BYTES)
-        try:
+        with closing(Environment(temp_path, tree_image.DATABASES, map_bytes=INITIAL_MAP_BYTES)) as target:
             digest = mark.digest + _copy_znodes(source, target, forget, pause)
             new_mark = mark._replace(digest=digest & DIGEST_MASK, crc=mark.crc if crc is None else crc)
             _copy_meta(source, target, new_mark)
-        finally:
-            target.close()
         try:
             image_check.check(temp_path, new_mark, pause, is_direct=True)
         except DamageError as error:

@@ -10,7 +10,7 @@ from functools import cache
 from math import nan
 from typing import Final
 
-from prometheus_client import CollectorRegistry, generate_latest
+from prometheus_client import generate_latest
 from prometheus_client.metrics_core import Metric as Family
 from prometheus_client.registry import Collector
 from prometheus_client.samples import Sample
@@ -72,9 +72,7 @@ def _always_zero() -> bytes:
 
 
 def _text(families: Iterable[Family]) -> bytes:
-    registry = CollectorRegistry()
-    registry.register(_Collected(families))
-    return generate_latest(registry)
+    return generate_latest(_Collected(families))
 
 
 def _release() -> Family:

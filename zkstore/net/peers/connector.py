@@ -10,6 +10,7 @@ from functools import partial
 from typing import Final
 
 from zkstore.common import system
+from zkstore.common.caches import drop_oldest
 from zkstore.common.peer_failures import PeerFailure, PeerFailureKind
 from zkstore.consensus.dialling.race import Address
 from zkstore.errors import ProtocolError, TlsError, WrongServerError
@@ -209,8 +210,7 @@ class HostnameVerifier:
             candidate = Dialler(hello.addresses, _LOOK_UP_TIMEOUT_S)
             self._candidates.pop(sender, None)
             self._candidates[sender] = now_s, candidate
-            if len(self._candidates) > _CANDIDATES_MAX:
-                del self._candidates[next(iter(self._candidates))]  # the oldest entry
+            drop_oldest(self._candidates, _CANDIDATES_MAX)
             candidate.look_up()
         here = address_of(remote_host)
         for host, addresses in candidate.resolved.items():

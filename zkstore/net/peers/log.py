@@ -14,6 +14,7 @@ from typing import Final
 
 import trio
 
+from zkstore.common.caches import drop_oldest
 from zkstore.common.peer_failures import PeerFailure, PeerFailureKind
 from zkstore.net.peers.connection import ConnectionStage, PeerConnection
 from zkstore.net.peers.frames import LINK
@@ -48,8 +49,7 @@ class PeerLog:
         self._logger.log(level, "%s%s", sentence, repeats)
         self._seen[key] = (now_s + _REPEAT_INTERVAL_S, 0)
         # Evict the oldest entry, so that a flood from many addresses cannot exhaust memory.
-        if len(self._seen) > _ENTRIES_MAX:
-            del self._seen[next(iter(self._seen))]
+        drop_oldest(self._seen, _ENTRIES_MAX)
 
     def info_once(self, text: str) -> None:
         """Log a line only once during a search for a leader. Repeats would bury the reason why the search fails."""

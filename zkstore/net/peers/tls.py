@@ -11,6 +11,7 @@ from collections.abc import Collection, Mapping
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from typing import Any, Final, NamedTuple
 
+from zkstore.common.abridging import first_few
 from zkstore.errors import TlsError
 from zkstore.net.tls.channel import TlsChannel
 
@@ -69,9 +70,7 @@ class CertificateNames(NamedTuple):
 
     def __str__(self) -> str:
         names = [*self.hosts, *map(str, self.addresses)]
-        more = f" and {len(names) - _NAMES_SHOWN_MAX} more" if len(names) > _NAMES_SHOWN_MAX else ""
-        text = ", ".join(names[:_NAMES_SHOWN_MAX]) + more
-        return text or "no host at all"
+        return first_few(names, _NAMES_SHOWN_MAX) or "no host at all"
 
 
 def address_of(host: str) -> IPv4Address | IPv6Address | None:

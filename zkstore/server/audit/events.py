@@ -57,9 +57,6 @@ _TYPES: Final[dict[int, str]] = {
 }
 
 
-_RIGHTS: Final = {"c": acls.CREATE, "d": acls.DELETE, "r": acls.READ, "w": acls.WRITE, "a": acls.ADMIN}
-
-
 class AuditEvent(NamedTuple):
     """One line of the audit log for each of `paths`, or a single line without a path.
 
@@ -185,9 +182,8 @@ def _requested_acl(request: bytes) -> str | None:
 
 
 def _acl_text(permissions: int, scheme: str | None, name: str | None) -> str:
-    letters = "".join(letter for letter, bit in _RIGHTS.items() if permissions & bit)
     shown_name = _without_password(scheme, name) if name else name
-    return f"{scheme}:{shown_name}:{letters}"
+    return f"{scheme}:{shown_name}:{acls.perm_letters(permissions)}"
 
 
 def _without_password(scheme: str | None, name: str) -> str:

@@ -11,8 +11,8 @@ import os
 import sys
 import threading
 import time
-from collections.abc import Iterable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Iterable, Sequence
+from contextlib import closing, suppress
 from functools import lru_cache
 from logging.handlers import RotatingFileHandler
 from pathlib import Path
@@ -47,14 +47,9 @@ _PATHS_AT: Final = AuditEvent._fields.index("paths")
 _SOURCE: Final = "audit.Slf4jAuditLogger"
 
 
-@contextmanager
-def opened(config: Config) -> Iterator[AuditLog]:
+def opened(config: Config) -> closing[AuditLog]:
     """Open a server's audit log for the duration of the context."""
-    log = AuditLog(None if config.audit_file is None else config.data_dir / config.audit_file)
-    try:
-        yield log
-    finally:
-        log.close()
+    return closing(AuditLog(None if config.audit_file is None else config.data_dir / config.audit_file))
 
 
 class AuditLog:

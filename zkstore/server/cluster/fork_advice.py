@@ -16,7 +16,7 @@ from shlex import quote
 from typing import Final
 
 from zkstore.consensus.forks import MEMORY_MS, NO_WRITES, Fork, ForkedPeer, ForkKind
-from zkstore.consensus.membership import WILDCARDS
+from zkstore.consensus.membership import WILDCARDS, host_and_port
 from zkstore.consensus.state import PeerState
 from zkstore.protocol.messages import LOOKING, Writes
 from zkstore.server.config.config import Config
@@ -75,10 +75,11 @@ def diff_source(state: PeerState, config: Config, directory: DataDirectory) -> t
     if host in WILDCARDS and (line := state.own_line) is not None:
         host = line.addresses[0].host
 
-    source: tuple[str, ...] = (f"[{host}]:{port}" if ":" in host else f"{host}:{port}",)
     if state.role == LOOKING or not port or host in WILDCARDS:
         # The log's directory is listed only if it is a separate one.
         source = tuple(map(str, dict.fromkeys((directory.root, directory.log_root))))
+    else:
+        source = (host_and_port(host, port),)
 
     text = "".join(source)
     return source if text.isprintable() and len(text.encode()) <= _SOURCE_BYTES_MAX else ()

@@ -14,11 +14,11 @@ import logging
 import shutil
 import traceback
 from datetime import datetime
-from itertools import islice
 from pathlib import Path
 from typing import Any, Final
 
 from zkstore.common.exception_groups import leaves
+from zkstore.common.slicing import batches
 from zkstore.errors import InvariantError, StorageError
 from zkstore.model.tree import Tree
 from zkstore.replica.member import Member
@@ -92,8 +92,7 @@ def _save(error: InvariantError, store: Store, recovered: Tree, member: Member |
 def _write_tree(path: Path, tree: Tree, crc: int) -> None:
     checkpoint = Checkpoint(path)
     checkpoint.begin()
-    znodes = iter(tree.records.items())
-    while batch := list(islice(znodes, _BATCH_ZNODES)):
+    for batch in batches(tree.records.items(), _BATCH_ZNODES):
         checkpoint.put_incoming(batch)
     checkpoint.finish(ImageMark(tree.zxid, tree.digest, crc), dict(tree.sessions))
 

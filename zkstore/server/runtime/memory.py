@@ -21,10 +21,9 @@ from contextlib import contextmanager, suppress
 from functools import cache
 from pathlib import Path
 from typing import Final, NamedTuple
-lazy import ctypes
 
 from zkstore import limits
-from zkstore.common.system import OWN_PROCESS, peak_resident_bytes
+from zkstore.common.system import OWN_PROCESS, c_function, peak_resident_bytes
 from zkstore.errors import StorageError
 from zkstore.model.tree import Tree
 from zkstore.replica import connection_memory
@@ -193,7 +192,8 @@ def growth_bytes(tree: Tree) -> int:
 
 def release_free_memory() -> None:
     """Make the C library return free memory to the kernel, instead of keeping it for the thread that freed it."""
-    _glibc_function("malloc_trim")(0)
+    if (trim := c_function("malloc_trim")) is not None:  # Only glibc has it; other libraries need no help.
+        trim(0)
 
 
 def is_scarce(used_bytes: int, system_bytes: int) -> bool:
@@ -209,18 +209,10 @@ def enable_eager_release() -> None:
     `MemoryBudget` reserves. The cost is fresh pages for each large block, which makes very large writes several times
     slower.
     """
-    for option, value in _EAGER_MALLOC_OPTIONS:
-        _glibc_function("mallopt")(option, value)
+    if (set_option := c_function("mallopt")) is not None:
+        for option, value in _EAGER_MALLOC_OPTIONS:
+            set_option(option, value)
     release_free_memory()
-
-
-@cache
-def _glibc_function(name: str) -> Callable[..., object]:
-    """Return a function of glibc's allocator, or a no-op. Other C libraries release memory by themselves."""
-    try:
-        return ctypes.CDLL(None)[name]
-    except AttributeError, ImportError, OSError:
-        return lambda *_: None
 
 
 def guard(what: str, instead: str) -> Callable[..., None]:

@@ -8,6 +8,7 @@ import errno
 import mmap
 import os
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import closing
 from operator import attrgetter, lt
 from pathlib import Path
 from struct import Struct
@@ -73,15 +74,12 @@ class BlockReader:
 def blocks_on_disk(path: Path) -> Iterator[bytes]:
     """Yield a file's content, bypassing the page cache. Raises DamageError if it is lost, and StorageError."""
     try:
-        reader = BlockReader(path, is_direct=True)
-        number = 0
-        try:
+        with closing(BlockReader(path, is_direct=True)) as reader:
+            number = 0
             while len(block := reader.block(number)) == _BLOCK_BYTES:
                 yield block
                 number += 1
             yield block
-        finally:
-            reader.close()
     except OSError as error:
         raise unreadable(error, DamageError(f"the file cannot be read ({error.strerror})", where=path)) from error
 

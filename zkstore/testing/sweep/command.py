@@ -14,8 +14,8 @@ from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
-from zkstore.common import system
 from zkstore.common.descendants import Descendants
+from zkstore.net import local_sockets
 from zkstore.testing.chroot import Chroot
 from zkstore.testing.proxy import Proxy
 from zkstore.testing.servers import Ensemble, Server
@@ -64,7 +64,7 @@ class _Program:
     @contextmanager
     def paused(self, port: int, peer_port: int) -> Iterator[None]:
         pids = self._processes().find()
-        pids = system.owners_of_connection(pids, port, peer_port) or pids
+        pids = local_sockets.owners_of_connection(pids, port, peer_port) or pids
         _signal(pids, signal.SIGSTOP)
         try:
             yield
