@@ -144,9 +144,9 @@ class PacketStream:
 # --- what a learner sends -------------------------------------------------------------------------
 
 
-def learner_info(server_id: int, config_version: int = 0) -> bytes:
-    """Encode an OBSERVER_INFO or FOLLOWER_INFO payload. Leaders accept config version 0, but none above their own."""
-    return _LEARNER_INFO.pack(server_id, PROTOCOL_VERSION, config_version)
+def learner_info(server_id: int) -> bytes:
+    """Encode an OBSERVER_INFO or FOLLOWER_INFO payload. Its config version is 0, which every leader accepts."""
+    return _LEARNER_INFO.pack(server_id, PROTOCOL_VERSION, 0)
 
 
 def request(session_id: int, cxid: int, opcode: int, body: bytes) -> bytes:

@@ -8,7 +8,6 @@ from collections.abc import Collection
 from enum import IntEnum
 from typing import Final
 
-ROOT: Final = b"/keeper"
 FEATURE_FLAGS: Final = b"/keeper/feature_flags"
 API_VERSION: Final = b"/keeper/api_version"
 MAX_REQUEST_SIZE: Final = b"/keeper/max_request_size"

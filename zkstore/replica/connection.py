@@ -33,8 +33,6 @@ from zkstore.replica.waiting import NEVER_MS, ConnectionState, Deferred, History
 
 REPLY: Final = Struct(">iiqi")
 """The start of every reply: the frame length, and a ReplyHeader of xid, zxid and error code."""
-REPLY_BYTES: Final = 16
-"""The size of a ReplyHeader, which is included in the frame length."""
 _REPLY_XID_64: Final = Struct(">iqqi")
 _EVENT_XID_64: Final = Struct(">ii")  # the frame length, and the upper half of a negative xid
 

@@ -21,7 +21,7 @@ from prometheus_client import CollectorRegistry, GCCollector
 from prometheus_client.metrics_core import CounterMetricFamily, GaugeMetricFamily, Metric, SummaryMetricFamily
 
 from zkstore.common import system
-from zkstore.server.runtime import descriptors, memory
+from zkstore.server.runtime import memory
 
 
 class GcStats:
@@ -71,7 +71,7 @@ class ProcessMetrics:
         yield CounterMetricFamily("process_cpu_seconds", "CPU time", time.process_time())
         yield GaugeMetricFamily("process_resident_memory_bytes", "resident memory", memory.resident_bytes())
         yield GaugeMetricFamily("process_start_time_seconds", "start time, in seconds since 1970", system.started_s())
-        yield GaugeMetricFamily("process_open_fds", "open files and sockets", descriptors.open_count())
+        yield GaugeMetricFamily("process_open_fds", "open files and sockets", system.open_files_count())
         soft_limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
         yield GaugeMetricFamily("process_max_fds", "limit on open files and sockets", soft_limit)
 

@@ -85,8 +85,6 @@ def _kerberos(config: Config, users: SaslUsers | None) -> Callable[[], SaslLogin
 def _certificates(config: Config) -> tuple[Certificates | None, Certificates | None]:
     """Return the certificates for clients, and those for other servers."""
     peers = None if config.ensemble is None else config.ensemble.tls
-    if not config.speaks_tls and peers is None:
-        return None, None
     return (
         Certificates(tls_settings(config)) if config.speaks_tls else None,
         None if peers is None else Certificates(peers, dials=True),
