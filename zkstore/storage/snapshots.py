@@ -64,14 +64,11 @@ class Snapshots:
 
     Attributes:
         urgency: set it while a caller waits for the snapshot in progress. Otherwise the copy is paced.
-        checks_source: check the checkpoint too, before LMDB copies it. The copy is verified in any case, but a damaged
-            page could crash LMDB while it copies.
     """
 
     def __init__(self, path: Path) -> None:
         self.path = path
         self.urgency = Urgency()
-        self.checks_source = True
         self._verified: dict[int, ImageMark] = {}  # the snapshots whose content has matched its digest
 
     def all(self) -> list[Snapshot]:
@@ -88,10 +85,17 @@ class Snapshots:
         return max(self.all(), default=None)
 
     def take(
-        self, checkpoint: Checkpoint, zxid: int, mark: ImageMark | None = None, *, is_timed: bool = False
+        self,
+        checkpoint: Checkpoint,
+        zxid: int,
+        mark: ImageMark | None = None,
+        *,
+        is_timed: bool = False,
+        checks_source: bool = True,
     ) -> Snapshot:
         """Copy the checkpoint, which was written at `zxid` with `mark`, unless that snapshot already exists.
 
+        The copy is always verified. `checks_source` checks the checkpoint first, since a damaged page could crash LMDB.
         Raises DamageError, DiskFullError, GivenUpError and StorageError, and leaves nothing behind in that case.
         """
         snapshot = Snapshot(zxid, self.path / f"{zxid:016x}")
@@ -109,7 +113,7 @@ class Snapshots:
             with storage_errors(self.path):
                 failpoints.hit("snapshot.take.before")
                 make_directory(temp_path)
-                if self.checks_source:
+                if checks_source:
                     image_check.check(checkpoint.path, mark, Pacer(self.urgency))
                 checksum = checkpoint.copy_to(temp_path / "data.mdb", self.urgency)
                 # Verify the content, because a purge relies on this snapshot. The checksum cannot reveal damage that

@@ -615,7 +615,7 @@ async def sent(two: Ensemble, store: Store, history: History, *wanted: int, numb
 
 
 def let_no_snapshot_be_copied(store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
-    def fail() -> None:
+    def fail(**_: bool) -> None:
         raise DiskFullError("no space left")
 
     monkeypatch.setattr(store, "take_snapshot", fail)

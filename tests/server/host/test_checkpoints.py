@@ -291,7 +291,7 @@ async def test_a_history_failure_does_not_affect_the_checkpoint(
     caplog.set_level(logging.INFO)
     fill(5)
 
-    def fail(*_: object) -> None:
+    def fail(*_: object, **__: bool) -> None:
         raise error
 
     monkeypatch.setattr(store, step, fail)
@@ -303,7 +303,7 @@ async def test_a_history_failure_does_not_affect_the_checkpoint(
 async def test_history_gives_way_on_a_disk_without_space_for_a_snapshot(
     store: Store, history: History, fill: Fill, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def fail() -> None:
+    def fail(**_: bool) -> None:
         raise DiskFullError("no space left")
 
     checkpoints = Checkpoints(history.tree, RealMachine(store), checkpoint_txns=1, snapshot_every_s=0)
@@ -347,9 +347,9 @@ async def test_a_snapshot_is_throttled_only_while_nobody_waits_for_it(
     checkpoints, is_urgent = Checkpoints(history.tree, RealMachine(store), checkpoint_txns=1, snapshot_every_s=0), []
     take = store.take_snapshot
 
-    def taken() -> object:
+    def taken(**options: bool) -> object:
         is_urgent.append(store.snapshots.urgency.is_set())
-        return take()
+        return take(**options)
 
     monkeypatch.setattr(store, "take_snapshot", taken)
     for with_snapshot in (False, True, False):

@@ -120,10 +120,18 @@ async def test_a_start_frees_no_page_that_is_in_use_for_the_sake_of_a_count(serv
 async def test_a_snapshot_itself_is_checked_and_not_only_its_source(server: OpenStore) -> None:
     before = server.store.snapshots.all()
     rot(server.root / "tree")
-    server.store.snapshots.checks_source = False
     with pytest.raises(DamageError, match="its digest is"):
-        server.store.take_snapshot()
+        server.store.take_snapshot(checks_source=False)
     assert server.store.snapshots.all() == before
+
+
+async def test_a_hurried_snapshot_does_not_keep_the_next_from_checking_its_source(server: OpenStore) -> None:
+    rot(server.root / "tree")
+    with pytest.raises(DamageError) as hurried:
+        RealMachine(server.store).take_snapshot(checks_source=False)
+    with pytest.raises(DamageError) as usual:
+        server.store.take_snapshot()
+    assert [str(server.root / "tree") in str(each.value) for each in (hurried, usual)] == [False, True]
 
 
 async def test_a_costly_check_puts_the_next_snapshot_off_until_the_log_grows_too_much(
