@@ -50,7 +50,7 @@ PARTS: Final = {
         "ensemble": "run three servers by hand; add, remove or replace a server",
         "security": "log in as the superuser, add users and ACLs, create certificates, enable TLS",
         "access": "who may do what on each port",
-        "grants": "the rules of `zkstore access`: grants, revokes, roles, new passwords, and its JSON",
+        "grants": "the rules of `zkstore access`: grants, revokes, roles and new passwords",
         "proxy": "run behind nginx, Caddy, HAProxy or a tunnel",
         "changes": "what each release changed, and what to do when you upgrade",
     },

@@ -122,7 +122,7 @@ def _required_schemes(config: Config, schemes: frozenset[str]) -> frozenset[str]
         key = "enforce.auth.enabled=true"
         required = config.enforce_auth_schemes
         if not required:
-            raise ConfigError(f"{key} needs enforce.auth.schemes: name at least one, for example digest,x509")
+            raise ConfigError(f"{key} needs enforce.auth.schemes: name at least one, for example sasl,x509")
     else:
         return frozenset()
     for scheme in sorted(required - schemes):
