@@ -25,8 +25,8 @@ def test_a_passwords_file_goes_with_a_profile_that_has_none(tmp_path: Path, enco
     (tmp_path / "web.auth").write_text("# web\ndigest:wéb:pw\n", encoding, newline="\r\n")
     with Server() as server:
         (tmp_path / "profile.toml").write_text(f'server = "{server.address}"')
-        assert read_profile(tmp_path)["auth"] == ()
-        with connect_blocking(**read_profile(tmp_path), auth=read_auth_file(tmp_path / "web.auth")) as client:
+        assert {**read_profile(tmp_path)} == {"servers": server.address, "auth": (), "dial": dial_tcp}
+        with connect_blocking(**read_profile(tmp_path, auth_file=tmp_path / "web.auth")) as client:
             assert ("digest", "wéb") in client.who_am_i()
 
 

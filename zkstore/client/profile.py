@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import re
-from collections import defaultdict
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 lazy import tomllib
@@ -12,6 +11,7 @@ lazy import tomllib
 from zkstore.client import connect_string
 from zkstore.common import decoding, file_status
 from zkstore.errors import ConfigError
+lazy from zkstore.client.auth_file import read_auth_file
 lazy from zkstore.client.session.connection import TlsDialler, dial_tcp
 lazy from zkstore.client.session.tls_files import TlsFiles
 
@@ -49,27 +49,27 @@ class Profile(NamedTuple):
         return f"localhost:{TLS_PORT if self.tls else connect_string.PORT}"
 
 
-def read_profile(path: str | os.PathLike[str] | None = None) -> dict[str, Any]:
+def read_profile(
+    path: str | os.PathLike[str] | None = None, *, auth_file: str | os.PathLike[str] | None = None
+) -> dict[str, Any]:
     """Read a profile, the file of connection settings that `zkstore init` writes for a client.
 
-    Returns a dict with the arguments `servers` and `dial` for `connect`, and `auth` if the profile has a password.
+    Returns a dict with the arguments `servers`, `auth` and `dial` for `connect`.
 
         with connect_blocking(**read_profile("client-shop")) as client:
             data, stat = client.get("/shop")
 
     `path` is the profile's file, or the folder that contains it. The default comes from the environment variable
-    ZKSTORE_PROFILE. Raises ConfigError if the profile cannot be read or is invalid.
+    ZKSTORE_PROFILE. The logins in `auth_file` replace the profile's own, as with the commands' `--auth-file`.
+    Raises ConfigError if a file cannot be read or is invalid.
     """
     path = path or os.environ.get(VARIABLE)
     if not path:
         raise ConfigError(f"no profile is named; pass its path, or set {VARIABLE}")
     profile = load(path)
     dial = TlsDialler(TlsFiles(profile.ca, profile.cert, profile.key).context) if profile.tls else dial_tcp
-    # A missing `auth` reads as empty, and leaves room for the caller's own.
-    arguments = defaultdict[str, Any](tuple, servers=profile.server or profile.local_server, dial=dial)
-    if profile.auth:
-        arguments["auth"] = profile.auth
-    return arguments
+    auth = profile.auth if auth_file is None else tuple(read_auth_file(auth_file))
+    return {"servers": profile.server or profile.local_server, "auth": auth, "dial": dial}
 
 
 def load(name: str | os.PathLike[str]) -> Profile:
