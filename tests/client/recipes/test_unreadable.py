@@ -1,5 +1,7 @@
 """Mirrors, settings and groups whose znode becomes unreadable, by each means with which a mirror follows a server."""
 
+from contextlib import AsyncExitStack
+
 import pytest
 
 from tests.client.recipes.mirror_servers import CLOSED, address, apache, clients, kind, shared  # noqa: F401
@@ -8,6 +10,8 @@ from tests.waiting import until
 from zkstore.client import OPEN_ACL, connect
 from zkstore.client.recipes import mirror_sources
 from zkstore.errors import NoAuthError
+from zkstore.protocol.opcodes import Opcode
+from zkstore.testing.servers import Server
 
 # ruff: noqa: F811
 
@@ -194,5 +198,28 @@ def test_a_setting_notices_that_its_missing_znode_was_created_closed(address: st
             await until(lambda: "may not read /a" in str(setting.error))
             await writer.set_acl("/a", OPEN_ACL)
             await until(lambda: (setting.value, setting.error) == (1, None))
+
+    run(main)
+
+
+def test_settings_on_their_defaults_share_their_polls(shared: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    request, polls = mirror_sources._Source._request, []
+
+    async def note(self, opcode, body, *more):
+        polls.append((opcode, body.count(b"/flag")))
+        return await request(self, opcode, body, *more)
+
+    async def main() -> None:
+        async with clients(shared.address) as (writer, reader, _), AsyncExitStack() as stack:
+            flags = [await stack.enter_async_context(reader.setting(f"/flag{n}", int, default=0)) for n in range(9)]
+            for each in flags:
+                await each.sync()
+            monkeypatch.setattr(mirror_sources._Source, "_request", note)
+            await until(lambda: len(polls) >= 3)
+            assert set(polls) == {(Opcode.MULTI_READ, 9)}
+            assert len({each._polled_s for each in reader._session.stream_receivers.values()}) == 1
+            await writer.create("/flag5", b"1", acl=CLOSED)
+            await until(lambda: flags[5].error)
+            assert [each for each in flags if each.error] == [flags[5]]
 
     run(main)

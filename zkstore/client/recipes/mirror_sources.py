@@ -25,6 +25,7 @@ from zkstore.client.reply_errors import error_for
 from zkstore.client.session.frames import PlannedRequest, Reply
 from zkstore.client.session.session import Session
 from zkstore.client.session_lease import SessionLease
+from zkstore.client.transaction import in_batches
 from zkstore.client.watch_table import PathWatch, WatchEvent
 from zkstore.errors import (
     AuthFailedError,
@@ -41,6 +42,7 @@ from zkstore.model.text_paths import parent_of
 from zkstore.model.watches import EventType, WatchKind
 from zkstore.protocol import mirror as wire
 from zkstore.protocol.mirror import HEAD, MIRROR, MirrorRequest, Status, Verb
+from zkstore.protocol.multi import MultiRequest, MultiResponse, Op
 from zkstore.protocol.opcodes import AddWatchMode, Opcode
 from zkstore.protocol.records import AddWatchRequest, PathRequest, PathWatchRequest, RemoveWatchesRequest
 from zkstore.protocol.responses import ChildrenResponse, DataResponse, StatResponse
@@ -204,6 +206,7 @@ class _Source:
         self._updater = updater
         self._copy = updater.copy
         self._session = updater.session
+        self._polled_s = anyio.current_time()
 
     async def run(self) -> None:
         raise NotImplementedError
@@ -257,8 +260,9 @@ class _Source:
         return is_held or not scope.cancelled_caught
 
     @property
-    def _poll_interval_s(self) -> float:
-        return _HIDDEN_INTERVAL_S if self._copy.is_hidden else _ACL_INTERVAL_S
+    def _poll_in_s(self) -> float:
+        interval_s = _HIDDEN_INTERVAL_S if self._copy.is_hidden else _ACL_INTERVAL_S
+        return max(0, self._polled_s + interval_s - anyio.current_time())
 
     async def _stat_top(self) -> Reply:
         reply = await self._request(Opcode.EXISTS, PathWatchRequest(self._updater.top, watch=False).encode())
@@ -308,11 +312,9 @@ class _StreamSource(_Source):
                 await self._check_top()
             else:
                 updater.is_current &= self._taken_bytes < wire.WINDOW_BYTES
-                # The stream is silent too if a missing top znode is created with an ACL that leaves the client out.
-                is_polled = self._has_updated and copy.keeps_hidden and copy.lacks_top
-                timeout_s = self._poll_interval_s if is_polled else None
-                if not await self._wait_for_work(is_held=is_due, timeout_s=timeout_s):
-                    await self._check_top()
+                await self._wait_for_work(is_held=is_due, timeout_s=self._poll_in_s if self._is_polled else None)
+                if self._is_polled and not self._poll_in_s:  # Another stream's poll may have included this one.
+                    await (self._check_top() if copy.is_hidden else self._poll_missing_tops())
 
         if isinstance(self._end, Exception):
             raise self._end
@@ -323,6 +325,27 @@ class _StreamSource(_Source):
         if self._end is Status.TOO_EARLY:  # The server has not reached the copy's zxid yet.
             await self._sync()
             await anyio.sleep(_POLL_INTERVAL_S)
+
+    @property
+    def _is_polled(self) -> bool:
+        """Whether the top znode is hidden or missing. The stream is silent if that is created with a closed ACL."""
+        return not self.closed and self._has_updated and self._copy.keeps_hidden and self._copy.lacks_top
+
+    async def _poll_missing_tops(self) -> None:
+        """Ask for all streams of the session at once, since a program may have many settings on their defaults."""
+        streams = (each for each in self._session.stream_receivers.values() if isinstance(each, _StreamSource))
+        missing = [each for each in streams if each._is_polled and not each._copy.is_hidden]
+        now_s = anyio.current_time()
+        for each in missing:
+            each._polled_s = now_s
+        for batch in in_batches(missing, lambda each: len(each._updater.top), _READS_IN_FLIGHT_MAX):
+            reads = tuple(Op(Opcode.GET_DATA, PathWatchRequest(each._updater.top, watch=False)) for each in batch)
+            reply = await self._request(Opcode.MULTI_READ, MultiRequest(reads).encode())
+            check(reply, self._copy.top)
+            for each, result in zip(batch, MultiResponse.decode(reply.body).results, strict=True):
+                if result.code != NoNodeError.code:
+                    each._updater.top_unknown_zxid = 0
+                    each._updater.notifier.notify()
 
     def _must_check_top(self) -> bool:
         """Return whether the top znode has just gone from the stream, or a caller waits to know why it is absent."""
@@ -338,6 +361,7 @@ class _StreamSource(_Source):
         copy = self._copy
         zxid, entry_count = copy.zxid, self._entry_count
         code = (await self._stat_top()).code
+        self._polled_s = anyio.current_time()
         if self.closed or entry_count != self._entry_count:
             return  # The reply may be older than what the stream has sent since.
         updater.top_unknown_zxid = zxid + 1
@@ -429,7 +453,6 @@ class _WatchSource(_Source):
             self._children[parent_of(path)].add(path)
         self._consistent_zxid: int | None = None  # the zxid at which `_found` is consistent; None while reads are due
         self._unpolled: list[str] = []  # the paths that the current round of polls has yet to check
-        self._polled_s = anyio.current_time()
         self._checked_zxid = -1  # the updater's `checked_zxid`, once `_found` is published
 
     async def run(self) -> None:
@@ -444,12 +467,11 @@ class _WatchSource(_Source):
         while not self.closed:
             is_wanted = updater.wanted_zxid > updater.checked_zxid
             has_work = bool(self._due) or is_wanted
-            poll_in_s = self._polled_s + self._poll_interval_s - anyio.current_time()
-            if poll_in_s <= 0 and not passes:
+            if not self._poll_in_s and not passes:
                 await self._poll()
                 continue
             if not has_work or updater.is_held():
-                if not await self._wait_for_work(is_held=has_work, timeout_s=max(0, poll_in_s)):
+                if not await self._wait_for_work(is_held=has_work, timeout_s=self._poll_in_s):
                     await self._poll()
                 continue
             start_zxid = self._session.last_zxid
