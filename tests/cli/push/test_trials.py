@@ -113,6 +113,17 @@ def test_a_push_does_not_force_an_edit_that_is_not_its_own_on_the_hosts(fleet, o
     all_serve(followers, "v1")
 
 
+@with_nginx
+def test_a_push_that_changes_nothing_has_no_host_try_an_edit_that_it_leaves_out(fleet):
+    fleet.push({"a/f": "good", "b/f": "good"}, "--wait", "0").ends(0)
+    fleet.follow(1, then="! grep -q bad live/b/f")
+    fleet.admin.set("/shop/app/b/f", b"bad")
+    wait_until(lambda: all("went back" in each.problem for each in fleet.reports()))
+    for words in (["config/a", "/shop/app/a"], ["config", "/shop/app", "--exclude", "b"]):
+        said = fleet.zkstore("push", *words, "--apply", "--timeout", "1s", "--json").says('"waves"').said
+        assert '"waves": []' in said and "checking on" not in said, said
+
+
 def test_a_push_says_that_it_removes_a_group_and_the_next_that_it_had_no_trial(fleet):
     fleet.push({}, "--no-listing").ends(0, "removes the group of /shop/app")
     said = fleet.push({"site.conf": "v2"}, "--overwrite", "0x7fffffffffff", "--json").ends(0, "written without a trial")

@@ -36,6 +36,7 @@ from zkstore.deploy.formats.trials import Change, Record, TrialStep
 from zkstore.deploy.push import push_sender
 from zkstore.deploy.push.push_sender import Prepared, Push
 from zkstore.deploy.push.push_txn import Pusher
+from zkstore.deploy.push.pushed_tree import PushedTree
 from zkstore.deploy.trial import earlier_pushes, trial_plan
 from zkstore.deploy.trial.trial_plan import AT_ONCE, Ask, Commit, Counts, Rounds, Stop, Wait
 from zkstore.deploy.trial.trial_znodes import ENDED, StoppedError, TrialZnodes
@@ -118,14 +119,23 @@ async def with_repeats(client: Client, push: Push, prepared: Prepared) -> Push:
                 async with report_reading.watch_group(client, chroot.to_user(group)) as live:
                     back = (each for each in live.targets.values() if each.problem.startswith(WENT_BACK))
                     paths |= {chroot.to_user(each.path.encode()) for each in back}
-    stored, repeated = prepared.tree.znodes, set()
-    for top in paths:
-        equal = [
-            path for path, old in stored.items() if is_within(path, top) and push.wanted.get(path) == (old.data or b"")
-        ]
-        if equal:
-            repeated.add(max(equal, key=lambda path: stored[path].stat.mzxid))
+    repeated = {file for top in paths if (file := _own_last_edit(push, prepared.tree, top))}
     return push._replace(choices=push.choices._replace(repeated=repeated))
+
+
+def _own_last_edit(push: Push, tree: PushedTree, top: str) -> str | None:
+    """Return the file at or below `top` that was written last, if the push has its value.
+
+    Otherwise, or if the push leaves out a folder there, the hosts may have gone back from somebody else's edit.
+    """
+    stats = {path: stat for path, (_, stat) in tree.znodes.items() if is_within(path, top) and not stat.ephemeral_owner}
+    if top not in stats or any(stat.num_children and path in push.choices.excluded for path, stat in stats.items()):
+        return None
+    files = (
+        path for path in stats if tree.is_listed_file(path) or not (stats[path].num_children or path in tree.folders)
+    )
+    last = max(files, key=lambda path: stats[path].mzxid, default=None)
+    return last if last and push.wanted.get(last) == (tree.znodes[last].data or b"") else None
 
 
 async def make_group(client: Client, group: str, path: str) -> bool:
