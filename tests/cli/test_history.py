@@ -352,6 +352,21 @@ def test_an_undo_that_fails_without_super_names_the_operators_ways(
     assert "use super's profile or --auth-file, or name a data directory" in capsys.readouterr().err
 
 
+def test_an_undo_on_older_servers_advises_an_upgrade_and_no_open_port(
+    shop: Shop, top: str, capsys: Captured, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    fetch = AdminClient.fetch
+
+    def without_record(self: AdminClient, port: AdminPort, url: str, body: str | None = None) -> tuple[int, bytes]:
+        return (200, b'{"mark": "0"}') if url == "/api/preview/take-back" else fetch(self, port, url, body)
+
+    monkeypatch.setattr(AdminClient, "fetch", without_record)
+    assert main(["undo", top, "--apply", *shop.dev]) == 1
+    said = capsys.readouterr().err
+    assert "upgrade the servers" in said and "HTTP port" not in said and "firewall" not in said
+    assert shop.value(f"{top}/threads") == b"400"
+
+
 @pytest.mark.usefixtures("from_afar")
 def test_reads_go_on_to_the_next_server_but_writes_are_sent_once(
     shop: Shop, top: str, capsys: Captured, monkeypatch: pytest.MonkeyPatch
