@@ -368,6 +368,23 @@ def test_an_undo_on_older_servers_advises_an_upgrade_and_no_open_port(
 
 
 @pytest.mark.usefixtures("from_afar")
+def test_a_revokes_preview_waits_for_only_one_silent_port(
+    shop: Shop, top: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    asked = []
+
+    def stay_silent(self: AdminClient, port: AdminPort, *_: object) -> tuple[int, bytes]:
+        asked.append(port)
+        raise AdminError("no answer")
+
+    monkeypatch.setattr(AdminClient, "fetch", stay_silent)
+    shop.root.set_acl(top, [*TEAM, Acl(READ, "sasl", "carl")])
+    servers = ["--server", f"{shop.server.address},localhost:{shop.server.port}"]
+    assert main(["access", top, "--revoke", "sasl:carl", *shop.dev, *servers]) == 0
+    assert len(asked) == 1
+
+
+@pytest.mark.usefixtures("from_afar")
 def test_reads_go_on_to_the_next_server_but_writes_are_sent_once(
     shop: Shop, top: str, capsys: Captured, monkeypatch: pytest.MonkeyPatch
 ) -> None:

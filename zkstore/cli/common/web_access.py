@@ -12,8 +12,11 @@ from zkstore.control import web_history
 from zkstore.control.web_history import Contact, WebServer
 
 
-def read[T](options: argparse.Namespace, path: str, work: Callable[[WebServer], T]) -> T:
-    """Call `work`, which must write nothing, at the first server that answers. Raises ZkStoreError."""
+def read[T](options: argparse.Namespace, path: str, work: Callable[[WebServer], T], *, asks_others: bool = True) -> T:
+    """Call `work`, which must write nothing, at the first server that answers. Raises ZkStoreError.
+
+    Without `asks_others`, only the server whose client port has answered is asked.
+    """
 
     async def make_contact() -> Contact:
         async with client_of(options.server, options) as client:
@@ -22,5 +25,8 @@ def read[T](options: argparse.Namespace, path: str, work: Callable[[WebServer], 
     # A request carries one login, and SASL's always gives the right to history.
     logins = sorted(options.auth, key=lambda login: login[0] != "sasl")
     http = admin_options.client(argparse.Namespace(**vars(options) | {"auth": logins}))
-    servers = connect_string.parse(options.server).addresses
-    return web_history.on_any_server(http, servers, trio.run(make_contact), work, has_port=bool(options.admin_port))
+    known = trio.run(make_contact)
+    servers = [
+        each for each in connect_string.parse(options.server).addresses if asks_others or str(each) == known.server
+    ]
+    return web_history.on_any_server(http, servers, known, work, has_port=bool(options.admin_port))
