@@ -217,6 +217,15 @@ def test_a_respelled_line_keeps_its_server(lines: Lines) -> None:
     assert lines("stat /a --server 127.0.0.1:1") == ["shell --server 127.0.0.1:1 stat /a"]
 
 
+@pytest.mark.parametrize(
+    "option", ["-h zk1 -p 2181", "--endpoints=zk1:1", "--addr zk1:1", "--user root:pw", "--server zk1 --port 2182"]
+)
+def test_a_respelled_line_repeats_no_option_of_another_tool(lines: Lines, option: str) -> None:
+    assert lines(f"{option} history /a") == ["history --server HOST:PORT /a"]
+    assert lines(f"hisotry /a {option}") == ["history --server HOST:PORT /a"]
+    assert lines(f"stat /a {option}") == ["shell --server HOST:PORT stat /a"]
+
+
 def test_a_path_in_a_local_folder_is_not_taken_for_a_znode(tmp_path: Path) -> None:
     assert guesses.for_wrong_usage(["restore", str(tmp_path / "missing.zkb")]) == ""
 

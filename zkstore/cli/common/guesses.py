@@ -36,11 +36,16 @@ _PREFIXES_OF_PATHS: Final = ("node", "config", "conf", "setting")
 """These words are such prefixes only before a znode's path, as in `config get /shop`. Otherwise they mean servers."""
 
 _SECRET_OPTIONS: Final = ("auth", "user", "password", "token")
+_OWN_OPTIONS: Final = ("server", "profile", "auth", "auth-file", "ca", "cert", "key", "client-configuration")
 _CONNECTION_OPTIONS: Final = (
-    *("server", "servers", "endpoints", "endpoint", "http-addr", "host", "zookeeper", "h", "port", "p"),
-    *("profile", "auth-file", "ca", "cert", "key", "client-configuration", *_SECRET_OPTIONS),
+    *("servers", "endpoints", "endpoint", "http-addr", "host", "zookeeper", "h", "port", "p"),
+    *_OWN_OPTIONS,
+    *_SECRET_OPTIONS,
 )
 """The options that say where to connect, or as whom. So does any option before HOST:PORT."""
+_ADDRESS_OPTIONS: Final = ("s", "url", "addr", "address", "connect", "hosts", "bootstrap-server")
+_FOREIGN_OPTIONS: Final = {*_CONNECTION_OPTIONS, *_ADDRESS_OPTIONS}.difference(_OWN_OPTIONS)
+"""The options that only other tools have for a server or a login."""
 _OUTPUT_OPTIONS: Final = ("o", "w", "output", "format", "write-out")
 _VALUE_OPTIONS: Final = ("f", "ttl", "lease", "rev", "n", "name", "namespace", "context", "timeout", "data-dir")
 """The other options whose next word is their value, and no argument."""
@@ -58,6 +63,8 @@ _NEED_NO_ARGUMENT: Final = (
 _HARD_TO_UNDO: Final = ("reset", "forget", "end", "refuse", "takeover", "deleteall", "rm")
 """A mistyped name may have meant something else, so it leads only to the help of these commands."""
 
+_FILL_IN: Final = "Put your servers in the place of HOST:PORT, and add your login."
+
 _COMMAND: Final = r"(?m:^  |\| )zkstore (?P<command>[a-z][\w-]*+)(?! --help)"
 _ADDRESS: Final = r"\S+:\d+(/\S*)?"
 _OPTION: Final = re.compile(r"--?(?P<name>[A-Za-z?][\w-]*)(?:=(?P<value>.*))?", re.DOTALL)
@@ -72,6 +79,7 @@ class _Guess:
         options: the names that the tables have for its options, without those of `connection`.
         has_command: something follows `--`.
         connection, rest: the options that say where to connect and as whom, and all else, as they were typed.
+        is_foreign: `connection` has an option of another tool.
     """
 
     words: list[str] = field(default_factory=list)
@@ -79,6 +87,7 @@ class _Guess:
     has_command: bool = False
     connection: list[str] = field(default_factory=list)
     rest: list[str] = field(default_factory=list)
+    is_foreign: bool = False
 
 
 def for_command(typed: Sequence[str], commands: Mapping[str, str], shell_commands: Collection[str]) -> str:
@@ -176,6 +185,7 @@ def _read_option(guess: _Guess, option: re.Match[str], left: list[str]) -> None:
         typed.append(left.pop(0))
     if (is_connection and value) or name == "tls":
         guess.connection += typed
+        guess.is_foreign |= name in _FOREIGN_OPTIONS
     else:
         guess.options.append("output" if is_json else name)
         guess.rest += ["--json"] if is_json else typed
@@ -273,7 +283,7 @@ def _with_server(hint: str, guess: _Guess) -> str:
     hint = re.sub(
         _COMMAND, lambda found: found[0] + ("" if found["command"] in _WITHOUT_SERVER else " --server HOST:PORT"), hint
     )
-    return f"{hint}\nPut your servers in the place of HOST:PORT, and add your login." if "HOST:PORT" in hint else hint
+    return f"{hint}\n{_FILL_IN}" if "HOST:PORT" in hint else hint
 
 
 def _respelled(guess: _Guess, command: list[str]) -> str:
@@ -283,7 +293,10 @@ def _respelled(guess: _Guess, command: list[str]) -> str:
     arguments.remove(guess.words[0])
     if not arguments and command[-1] not in _NEED_NO_ARGUMENT:
         return f"  zkstore {' '.join(command)} --help"
-    return f"  {shlex.join(without_password(['zkstore', program, *guess.connection, *subcommand, *arguments]))}"
+    is_replaced = guess.is_foreign and program not in _WITHOUT_SERVER
+    connection = ["--server", "HOST:PORT"] if is_replaced else guess.connection
+    line = f"  {shlex.join(without_password(['zkstore', program, *connection, *subcommand, *arguments]))}"
+    return f"{line}\n{_FILL_IN}" if is_replaced else line
 
 
 def _left_out(guess: _Guess, phrase: str) -> str:
