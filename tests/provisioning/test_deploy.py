@@ -4,6 +4,7 @@ import os
 import re
 import shutil
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -265,6 +266,17 @@ def test_an_installer_refuses_a_python_that_the_unit_hides(python: str, drop_in:
     stubs = f'readlink() {{ echo {python}; }}; refuse() {{ echo "$*"; }}; drop_ins=$PWD; cd ensemble/server-zk1'
     said = run_installer_functions(f"{function}{stubs}; check_python")
     assert said.startswith(f"the service cannot see {python}") if is_refused else not said
+
+
+@pytest.mark.parametrize("pythons", ["false", sys.executable], ids=["none", "unfit"])
+def test_an_installer_names_the_upgrade_for_wheels_of_an_older_python(pythons: str) -> None:
+    installer = Path("ensemble/server-zk1/install.sh").read_text()
+    function = installer[installer.index("unpack_program()") : installer.index("stage_files()")]
+    function = re.sub(r"for python in .*;", f"for python in {pythons};", function)
+    Path("wheels").mkdir()
+    Path("wheels/unpack.py").write_text("raise SystemExit(3)")
+    said = run_installer_functions(f'{function}\nrefuse() {{ echo "$*"; exit; }}; new=.; unpack_program')
+    assert "older Python, replace them with `zkstore init --upgrade`" in said
 
 
 def test_a_replaced_server_keeps_running_if_the_new_host_fails_its_checks() -> None:

@@ -362,7 +362,7 @@ def test_a_service_rolls_from_the_last_release_and_back(machines: dict[str, Mach
         zk1.run("rm /usr/local/bin/python3*", "root")
         before = zk1.run(STATE, "root")
         code, output = operator.attempt(f"zkstore init --upgrade; {DEPLOY} zk1 zk2 zk3")
-        assert code == 1 and "made for Python 3.15. Install that Python here" in output, output
+        assert code == 1 and "this host needs Python 3.15; install it" in output, output
         assert not outcomes(output) and zk1.run(STATE, "root") == before
 
         zk1.run("ln -s /opt/python/bin/python3.15 /usr/local/bin", "root")
