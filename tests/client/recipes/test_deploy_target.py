@@ -17,7 +17,7 @@ from zkstore.deploy.formats import trials
 from zkstore.deploy.formats.reports import Kind, Verdict
 from zkstore.deploy.formats.trials import Change, TrialStep
 from zkstore.errors import NoAuthError
-from zkstore.model.acl import ALL, READ, Acl
+from zkstore.model.acl import ALL, CREATE, READ, Acl
 
 # ruff: noqa: F811
 
@@ -306,3 +306,14 @@ def test_the_reports_and_turns_of_others_cost_a_target_no_request(shared, monkey
             assert 1 <= len(sent) <= 4
 
     run(main, "trio")
+
+
+def test_a_follower_that_may_not_delete_its_report_stops_without_a_warning(shared, caplog):
+    async def main():
+        async with clients(shared.address) as (writer, reader, _):
+            await writer.create("/hosts", acl=[Acl(CREATE | READ, "world", "anyone")])
+            async with running(reader) as target:
+                assert await target.is_stored_in(await reader.session_lease())
+
+    run(main)
+    assert "no longer maintained" not in caplog.text

@@ -165,7 +165,10 @@ class DeployTarget:
             is_group_missing = False
             try:
                 await self._client.session_lease()
-                async with ReportZnode(self._client, self._group, self._path, self.report.encode()) as znode:
+                data, is_follower = self.report.encode(), self.report.kind is Kind.FOLLOWER
+                async with ReportZnode(
+                    self._client, self._group, self._path, data, ends_with_client=is_follower
+                ) as znode:
                     await self._keep_stored(znode)
             except RequestError as error:
                 if str(error) != self._refusal:

@@ -30,12 +30,24 @@ class MissingGroupError(NoAuthError, code=NoAuthError.code, name=NoAuthError.nam
 
 
 class ReportZnode(Registration):
-    """The report of a target of `group`, which follows the path `followed`. Entering raises RequestError."""
+    """The report of a target of `group`, which follows the path `followed`. Entering raises RequestError.
 
-    def __init__(self, client: RecipeClient, group: str, followed: str, data: bytes) -> None:
+    `ends_with_client` says that the client closes after the block, which removes a report that it may not delete.
+    """
+
+    def __init__(self, client: RecipeClient, group: str, followed: str, data: bytes, *, ends_with_client: bool) -> None:
         super().__init__(client, child_of(group, _PREFIX), data, sequential=True)
         self._group = group
         self._followed = followed
+        self._ends_with_client = ends_with_client
+
+    @override
+    async def _leave(self, lease: SessionLease) -> None:
+        try:
+            await super()._leave(lease)
+        except NoAuthError:  # Hosts usually have only `cr` on their group.
+            if not self._ends_with_client:
+                raise
 
     @override
     async def _create(self, lease: SessionLease, data: bytes, *, replaces: bool = False) -> None:
