@@ -11,9 +11,9 @@ from tests.web.in_process import LiveWebUi, live_web_ui
 from zkstore.client import Acl, Client, connect
 from zkstore.errors import RequestError, StorageError
 from zkstore.history.files import HistoryFiles
-from zkstore.history.partial_tree import PartialTree, base_zxid_for
+from zkstore.history.partial_tree import ChildCreationIndex, PartialTree, base_zxid_for
 from zkstore.history.tree_at import TreeAt
-from zkstore.history.trees import TreeHistory, TreeInFiles
+from zkstore.history.trees import TreeHistory, TreeInFiles, TreeInMemory
 from zkstore.model import record as records
 from zkstore.offline.inspection.source import Source
 from zkstore.offline.inspection.tracer import ZnodeTracer
@@ -62,11 +62,14 @@ def full_tree(files: HistoryFiles, zxid: int) -> TreeAt:
 
 
 @pytest.mark.thorough
-async def test_a_partial_tree_agrees_with_the_full_tree(tmp_path: Path) -> None:
+@pytest.mark.parametrize("children_max", [0, 1000])
+async def test_a_partial_tree_agrees_with_the_full_tree(
+    children_max: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     rng = random.Random(8)
     await fill(tmp_path / "data")
     trees, files = TreeHistory(tmp_path / "data", None, None), HistoryFiles(tmp_path / "data", None)
-    trails = {}
+    growth, trails = ChildCreationIndex(children_max), {}
     try:
         found = 0
         zxids = list(range(1, trees.end_zxid, 3))
@@ -77,7 +80,7 @@ async def test_a_partial_tree_agrees_with_the_full_tree(tmp_path: Path) -> None:
                 base_zxid, ZnodeTracer(partial(files.view, base_zxid), files.segments, KEPT_BYTES)
             )
             only_base = {base_zxid: full_tree(files, base_zxid)}.__getitem__
-            whole, quick = full_tree(files, zxid), PartialTree(zxid, trees.current, only_base, trail)
+            whole, quick = full_tree(files, zxid), PartialTree(zxid, trees.current, only_base, growth, trail)
             for path in rng.sample([b"/", *map(str.encode, PATHS)], 6):
                 if rng.random() < 0.5:
                     assert quick.get(path) == whole.get(path), (zxid, path)
@@ -118,12 +121,34 @@ async def with_two_children(live: LiveWebUi) -> str:
     return then
 
 
+async def test_znodes_that_have_only_gained_children_are_found_without_the_log(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with live_web_ui(tmp_path / "data") as live:
+        then, trees = await with_two_children(live), live.web_ui.app.trees
+        paths = [b"/", b"/app", b"/app/one"]
+        whole = trees.at(then).get_many(paths)
+        monkeypatch.setattr(ZnodeTracer, "trace", lambda *_, **__: pytest.fail("the log was scanned"))
+        assert trees.partial_at(then).get_many(paths) == whole
+        assert trees.partial_at(then).names(b"/app") == [b"one", b"two"]
+
+
 async def test_a_znode_deleted_during_a_query_stays_in_the_past_tree(tmp_path: Path) -> None:
     async with live_web_ui(tmp_path / "data") as live:
         then, trees = await with_two_children(live), live.web_ui.app.trees
         assert records.stat_of(trees.partial_at(then).get(b"/app")).num_children == 2
         await live.client.delete("/app/one")
         assert trees.partial_at(then).names(b"/app") == [b"one", b"two"]
+
+
+async def test_children_deleted_while_they_are_counted_are_still_counted(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with live_web_ui(tmp_path / "data") as live:
+        then, trees = await with_two_children(live), live.web_ui.app.trees
+        children = TreeInMemory.children
+        monkeypatch.setattr(TreeInMemory, "children", lambda tree, path: list(children(tree, path))[1:])
+        assert trees.partial_at(then).get(b"/app") == trees.at(then).get(b"/app")
 
 
 async def test_a_trail_begins_anew_after_the_log_could_not_be_read(tmp_path: Path) -> None:
@@ -169,7 +194,7 @@ async def test_the_full_tree_is_used_if_history_was_purged_meanwhile(
             if number == 2:  # The end of the history is purged while the log is read.
                 monkeypatch.setattr(Source, "segments", lambda *_: ())
             trail = ZnodeTracer(base, files.segments, KEPT_BYTES)
-            quick = PartialTree(whole.zxid, trees.current, partial(full_tree, files), trail)
+            quick = PartialTree(whole.zxid, trees.current, partial(full_tree, files), ChildCreationIndex(0), trail)
             assert quick.names(b"/app") == [b"one", b"two"]
             assert quick.get(b"/") == whole.get(b"/")
         files.close()

@@ -26,6 +26,9 @@ class TreeAt(PastTree, Protocol):
     def names(self, path: bytes) -> list[bytes]:
         """Return the sorted names of a znode's children."""
 
+    def children(self, path: bytes) -> Iterable[tuple[bytes, bytes]]:
+        """Return (name, record) for each child of a znode, in any order."""
+
 
 def zxid_of(when: str, end_zxid: int, source: Callable[[], Source]) -> int:
     """Resolve a point in time to a zxid, or raise StorageError.

@@ -15,7 +15,7 @@ from zkstore.common.slicing import batches, sorted_in_steps
 from zkstore.errors import NoAuthError
 from zkstore.history.departures import RecentDepartures
 from zkstore.history.files import Guard, HistoryFiles
-from zkstore.history.partial_tree import PartialTree, base_zxid_for
+from zkstore.history.partial_tree import ChildCreationIndex, PartialTree, base_zxid_for
 from zkstore.history.past import PastTree
 from zkstore.history.recent_origins import RecentOrigins
 from zkstore.history.tree_at import TreeAt, zxid_of
@@ -38,6 +38,8 @@ _TIME_MS: Final = re.compile("@[0-9]{1,19}")  # milliseconds since 1970, as in "
 _PARTIAL_TREES_MAX: Final = 8
 _TRACED_BYTES_MAX: Final = 64 << 20  # The memory that the tracers of partial trees may keep.
 _RESOLVED_TIMES_MAX: Final = 8  # The number of points in time whose zxids are cached.
+_CHILDREN_IN_FILES_MAX: Final = 3_000  # How many children one query may read from files.
+_CHILDREN_IN_MEMORY_MAX: Final = 1_000_000
 
 
 class TreeInMemory:
@@ -87,6 +89,13 @@ class TreeInMemory:
             drop_oldest(self._known, _LISTS_MAX)
         return names
 
+    def children(self, path: bytes) -> Iterator[tuple[bytes, bytes]]:
+        """Yield (name, record) for each child of a znode. Each record is read when it is yielded."""
+        name_offset = 1 if path == ROOT else len(path) + 1
+        for child in list(self._tree.children.get(path, ())):
+            if (record := self._tree.records.get(child)) is not None:
+                yield child[name_offset:], record
+
     def slices(self, below: bytes) -> Iterator[Rows]:
         """Yield a subtree in batches, and read each batch's records when it is yielded.
 
@@ -133,6 +142,10 @@ class TreeInFiles:
             drop_oldest(self._known, _LISTS_MAX)
         return self._known[key]
 
+    def children(self, path: bytes) -> Iterator[tuple[bytes, bytes]]:
+        """Yield (name, record) for each child of a znode, in order."""
+        return self._view.children(path)
+
     def slices(self, below: bytes) -> Iterator[Rows]:
         """Yield a znode and its descendants in path order."""
         return self._view.slices(below)
@@ -176,6 +189,7 @@ class TreeHistory:
         self._past_names: dict[tuple[int, bytes], list[bytes]] = {}
         self._partial_trees: dict[int, PartialTree] = {}
         self._tracers: dict[int, ZnodeTracer] = {}
+        self._child_index = ChildCreationIndex(_CHILDREN_IN_FILES_MAX if today is None else _CHILDREN_IN_MEMORY_MAX)
         self._resolved: dict[str, int] = {}
 
     def without_past(self) -> TreeHistory:
@@ -226,7 +240,7 @@ class TreeHistory:
             if base_zxid is None:
                 return self._full_tree(zxid)  # Its error says which zxids are available.
             tracer = self._tracer(base_zxid)
-            self._partial_trees[zxid] = PartialTree(zxid, self.current, self._full_tree, tracer)
+            self._partial_trees[zxid] = PartialTree(zxid, self.current, self._full_tree, self._child_index, tracer)
             drop_oldest(self._partial_trees, _PARTIAL_TREES_MAX)
         return self._partial_trees[zxid]
 
