@@ -8,7 +8,6 @@ import trio
 from trio.testing import wait_all_tasks_blocked
 
 from tests.waiting import DEADLINE_S
-from zkstore.net.http.messages import HttpError
 from zkstore.web.read_threads import ReadThreads
 
 
@@ -16,18 +15,17 @@ from zkstore.web.read_threads import ReadThreads
 async def test_many_reads_of_one_caller_hold_up_no_read_in_memory_and_others_only_once() -> None:
     threads = ReadThreads()
     may_end = threading.Event()
-    order = []
+    order, aside = [], []
 
     def read(caller: str) -> None:
         assert may_end.wait(DEADLINE_S)
         order.append(caller)
 
     async with trio.open_nursery() as nursery:
-        for caller in [*["ann"] * 33, "bob"]:
-            nursery.start_soon(threads.in_files, caller, partial(read, caller))
+        for caller in [*["ann"] * 40, "bob"]:
+            nursery.start_soon(threads.in_files, caller, partial(read, caller), partial(aside.append, caller))
             await wait_all_tasks_blocked()
         await threads.in_memory(partial(order.append, "present"))
-        with pytest.raises(HttpError, match="32 reads of history waiting"):
-            await threads.in_files("ann", partial(read, "ann"))
         may_end.set()
-    assert order == ["present", "ann", "bob", *["ann"] * 32]
+    assert order == ["present", "ann", "bob", *["ann"] * 39]
+    assert aside == ["ann"] * 31

@@ -3,6 +3,7 @@
 import json
 import select
 import socket
+import threading
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing
 from http.client import HTTPConnection
@@ -20,6 +21,7 @@ from zkstore.model import roles
 from zkstore.model.acl import ADMIN, ALL, CREATE, READ, WRITE, Acl, digest_id
 from zkstore.server.runtime import descriptors
 from zkstore.testing.servers import Ensemble, Server
+from zkstore.web import history
 from zkstore.web.storage_api import subtrees
 from zkstore.web.writing import storage_sessions
 
@@ -592,6 +594,21 @@ def test_no_other_write_ignores_a_parameter(connect: Connect, target: str, body:
 
 
 # --- limits ---------------------------------------------------------------------------------------
+
+
+def test_more_reads_of_history_than_the_port_has_slots_wait_and_hold_up_no_other_request(
+    connect: Connect, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    may_end = threading.Event()
+    monkeypatch.setattr(history, "reach", lambda _: may_end.wait(DEADLINE_S))
+    with Server(admin_port=0, super_digest=digest_id(b"super:pw")) as server:
+        crowd = [connect(server) for _ in range(descriptors.http_bounds().admin_connections + 20)]
+        remote = {"Authorization": "digest super:pw", "X-Forwarded-For": "10.0.0.7"}
+        for each in crowd:
+            each.link.request("GET", "/api/reach", headers=remote)
+        assert connect(server).ask("GET", "/", **remote).status == 200
+        may_end.set()
+        assert {each.reply()[:2] for each in crowd} == {(200, b"true\n")}
 
 
 def held(server: Server) -> tuple[int, int]:

@@ -7,11 +7,10 @@ from weakref import WeakValueDictionary
 
 import trio
 
-from zkstore.net.http.messages import HttpError
 from zkstore.server.runtime import work_meter
 
 _IN_MEMORY_MAX: Final = 4
-_QUEUED_MAX: Final = 32  # The port serves only so many requests at once, and one caller must not take them all.
+_QUEUED_WITH_TURN_MAX: Final = 8  # A browser sends fewer at once, so a page needs no place among the port's waiters.
 
 
 class ReadThreads:
@@ -26,11 +25,14 @@ class ReadThreads:
         """Run `work`, which reads no file."""
         return await trio.to_thread.run_sync(partial(work_meter.counted, work), limiter=self._in_memory)
 
-    async def in_files[T](self, caller: Hashable, work: Callable[[], T]) -> T:
-        """Run `work`. Callers take turns, so it waits for at most one read of each other caller. Raises HttpError."""
+    async def in_files[T](self, caller: Hashable, work: Callable[[], T], step_aside: Callable[[], None]) -> T:
+        """Run `work`. Callers take turns, so it waits for at most one read of each other caller.
+
+        The port serves only so many requests at once. So a request that joins a long queue first calls `step_aside`,
+        which may raise HttpError.
+        """
         lock = self._locks_by_caller.setdefault(caller, trio.Lock())
-        if lock.statistics().tasks_waiting >= _QUEUED_MAX:
-            text = f"you have {_QUEUED_MAX} reads of history waiting at this server; ask again when they are answered"
-            raise HttpError(503, text, {"Retry-After": "5"})
+        if lock.statistics().tasks_waiting >= _QUEUED_WITH_TURN_MAX:
+            step_aside()
         async with lock:
             return await trio.to_thread.run_sync(partial(work_meter.counted, work), limiter=self._in_files)

@@ -30,12 +30,14 @@ _EXCERPT_CONTEXT: Final = 60
 class UserView(NamedTuple):
     """One user's view of the current and past trees.
 
-    With `sees_sessions`, it includes who made a change, and from where.
+    With `sees_sessions`, it includes who made a change, and from where. `step_aside` is `Request.step_aside` for the
+    user's request.
     """
 
     trees: TreeHistory
     access: HistoryAccess
     sees_sessions: bool = False
+    step_aside: Callable[[], None] = lambda: None
 
     def record(self, tree: TreeAt, path: bytes) -> bytes:
         """Return a znode's record. Raises NoNodeError, or NoAuthError if the user may not read it."""
