@@ -391,7 +391,8 @@ async def test_an_export_leaves_out_closed_znodes_only_if_a_part_is_asked_for(tm
             response = await live.browser().send("GET", "/api/export", {"path": "/app", "partial": "true"}, b"")
             names.append(response.headers["Content-Disposition"])
         assert names == ['attachment; filename="app.jsonl"', 'attachment; filename="app-without-closed-znodes.jsonl"']
-        assert "partial=true" in (await live.browser().ask("export", path="/app"))["error"]
+        for query in ({}, {"partial": ""}):
+            assert "partial=true" in (await live.browser().ask("export", path="/app", **query))["error"]
 
 
 async def test_the_closed_znodes_of_the_servers_do_not_stop_an_export_of_the_root(tmp_path: Path) -> None:

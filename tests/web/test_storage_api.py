@@ -543,12 +543,28 @@ def test_without_memory_only_a_small_folder_is_served(server: Server, web: Progr
 
 @pytest.mark.parametrize(("name", "key"), [("children", "stat"), ("recurse", "values")])
 def test_a_flag_is_read_as_people_write_it(web: Program, name: str, key: str) -> None:
-    for text in ("=true", "=True", "=1", "=yes", ""):
+    for text in ("=true", "=True", "=1", "=yes"):
         assert key in json.loads(web.ask("GET", f"/shop?{name}{text}").content)
     for text in ("=false", "=False", "=0", "=no&unknown=1"):
         assert web.ask("GET", f"/shop?{name}{text}").content == b"first"
-    for text in ("=maybe", "&children&recurse"):
-        assert web.ask("GET", f"/shop?{name}{text}").status == 400
+
+
+def test_children_is_false_unless_it_says_true(web: Program) -> None:
+    for text in ("", "=", "=None", "=undefined"):
+        assert web.ask("GET", f"/shop?children{text}").content == b"first"
+
+
+def test_recurse_needs_no_value_and_refuses_an_unclear_one(web: Program) -> None:
+    assert "values" in json.loads(web.ask("GET", "/shop?recurse").content)
+    for query in ("recurse=maybe", "recurse&children=true"):
+        assert web.ask("GET", f"/shop?{query}").status == 400
+
+
+def test_an_empty_flag_of_a_write_is_false(web: Program, client: BlockingClient) -> None:
+    body = {"path": "/shop/new", "sequential": ""}
+    web.link.request("POST", "/api/create", json.dumps(body), {"Authorization": "digest ann:pw"})
+    assert web.reply().status == 200
+    assert client.children("/shop") == ["new"]
 
 
 def test_a_write_with_an_unknown_parameter_changes_nothing(web: Program, client: BlockingClient) -> None:
@@ -576,7 +592,7 @@ def test_a_write_with_an_unknown_parameter_changes_nothing(web: Program, client:
         ("/api/delete", {"path": "/shop", "version": 0, "count": 1, "dry_run": True}, "no parameter 'dry_run'"),
         ("/api/copy", {"path": "/shop", "target": "/copy", "move": True}, "did you mean moves?"),
         ("/api/import?path=/shop/new&file_acl=1", {"path": "/a", "data": ""}, "did you mean file_acls?"),
-        ("/api/import?path=/shop/new&old_acls=", {"path": "/a", "data": ""}, "it has to be true or false"),
+        ("/api/import?path=/shop/new&old_acls=maybe", {"path": "/a", "data": ""}, "it has to be true or false"),
         ("/api/limit?duration_s=1", {"target": "ip:192.0.2.7", "rate": 1}, "put it into the JSON body"),
         ("/commands/restore?dryrun=true", {}, "did you mean dry_run?"),
         ("/commands/shed?dry_run=true", {"percentage": 100}, "no parameter 'dry_run'"),

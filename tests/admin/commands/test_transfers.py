@@ -91,6 +91,11 @@ def test_a_snapshot_brings_back_what_was_there(server: Server, client: KazooClie
     assert json.loads(response)["last_zxid"] <= client.last_zxid
 
 
+def test_a_snapshot_takes_an_empty_or_unclear_flag_for_false(server: Server) -> None:
+    status, _, response = http(server, "snapshot?streaming=&allow_stale=None")
+    assert (status, json.loads(response)["error"]) == (200, None)
+
+
 def test_a_znode_that_has_become_ephemeral_stays_with_its_session(server: Server, client: KazooClient) -> None:
     client.create("/leader", b"elected")
     _, _, snapshot = http(server, "snapshot")
