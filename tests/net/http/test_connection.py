@@ -76,6 +76,20 @@ async def test_an_idle_connection_is_closed_without_a_response(dial: Dial, autoj
     assert trio.current_time() - before_s == pytest.approx(BOUNDS.idle_s)
 
 
+@pytest.mark.parametrize("is_busy", [False, True])
+async def test_at_its_age_limit_an_idle_connection_is_closed_and_a_busy_one_is_told(
+    dial: Dial, autojump_clock: MockClock, is_busy: bool
+) -> None:
+    request = b"GET / HTTP/1.1\r\nHost: a\r\n\r\n"
+    begin_s, client = trio.current_time(), dial(echo)
+    for at_s in [*range(0, int(BOUNDS.age_s), 20), *[BOUNDS.age_s - 0.1, BOUNDS.age_s + 0.1] * is_busy]:
+        await trio.sleep_until(begin_s + at_s)
+        await client.say(request)
+    heard = await client.hear()
+    assert (heard.count(b"HTTP/1.1 200 "), heard.count(LAST)) == ((32, 1) if is_busy else (30, 0))
+    assert trio.current_time() - begin_s == pytest.approx(BOUNDS.age_s, abs=0.2)
+
+
 async def test_slowly_arriving_headers_must_be_complete_in_time(dial: Dial, autojump_clock: MockClock) -> None:
     client = dial(echo)
     with trio.move_on_after(BOUNDS.idle_s - 1):
