@@ -19,6 +19,7 @@ from zkstore.client import BlockingClient, connect_blocking
 from zkstore.history.trees import TreeInMemory
 from zkstore.model import roles
 from zkstore.model.acl import ADMIN, ALL, CREATE, READ, WRITE, Acl, digest_id
+from zkstore.model.client_limits import Action, ClientLimit, Kind, Target
 from zkstore.server.runtime import descriptors
 from zkstore.testing.servers import Ensemble, Server
 from zkstore.web import history
@@ -146,6 +147,12 @@ def test_a_post_leaves_out_the_parents_entry_for_super(connect: Connect) -> None
         root.create("/own", acl=[Acl(ALL, "super", ""), entry(ALL, "ann")])
         assert connect(server).ask("POST", "/own/new").status == 201
         assert list(root.get_acl("/own/new")[0]) == [entry(ALL, "ann")]
+
+
+def test_a_post_takes_one_token_of_a_rate_limit(server: Server, web: Program) -> None:
+    limits = [ClientLimit(Action.LIMIT, Target(Kind.SUBTREE, path), 1e-6, None, "") for path in ("/", "/shop")]
+    server.run(lambda service: service.replica.limiter.update(limits))
+    assert web.ask("POST", "/shop/new").status == 201  # The next token comes in eleven days.
 
 
 # --- tags and preconditions -----------------------------------------------------------------------
@@ -785,10 +792,11 @@ def test_long_values_of_one_login_all_arrive(connect: Connect, server: Server, c
 
 
 def test_an_unused_session_is_closed(connect: Connect, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(storage_sessions, "LINGER_S", 0)
     monkeypatch.setattr("zkstore.client.session.frames.PING_S_MAX", 0.02)
+    monkeypatch.setattr(storage_sessions, "_UNANSWERED_PINGS_MAX", DEADLINE_S / 0.02)
     with Server(admin_port=0) as server:
         assert connect(server).ask("POST", "/shop", b"").status == 201
+        monkeypatch.setattr(storage_sessions, "LINGER_S", 0)  # Earlier, it could close a session that is being opened.
         wait_until(lambda: not server.run(lambda service: service.port.inner.by_connection))
         assert server.sessions == []  # One that was only dropped would stay until it expires.
 
