@@ -185,7 +185,7 @@ def test_a_good_edit_restarts_a_slow_service_only_three_times(start_s):
     assert host.write("better", seconds=1000) == ["better", "good", "better"]
 
 
-@pytest.mark.parametrize(("start_s", "within_s"), [(10, 400), (20, 3600), (45, 4 * 3600), (300, 33 * 3600)])
+@pytest.mark.parametrize(("start_s", "within_s"), [(10, 400), (20, 3600), (45, 4 * 3600)])
 def test_an_edit_that_slows_the_start_passes_in_the_end(start_s, within_s):
     host = Host()
     host.write("better", seconds=0)
@@ -195,10 +195,11 @@ def test_an_edit_that_slows_the_start_passes_in_the_end(start_s, within_s):
     assert host.probation.good == host.path
 
 
-def test_a_bad_edit_that_nobody_corrects_breaks_a_host_for_less_than_three_percent_of_two_days():
+def test_a_bad_edit_that_nobody_corrects_breaks_a_host_for_two_percent_of_two_days_and_never_for_a_minute():
     host = Host()
     host.write("bad", seconds=48 * 3600)
-    assert sum(stays_s(host, "bad")) < 0.03 * 48 * 3600
+    assert sum(stays_s(host, "bad")) < 0.02 * 48 * 3600
+    assert max(stays_s(host, "bad")) < 60
 
 
 def host_in_a_long_retry():

@@ -223,6 +223,21 @@ def test_a_short_failure_after_an_edit_is_only_reported_and_the_check_is_repeate
     run(main, "asyncio")
 
 
+def test_a_host_leaves_a_bad_edit_before_it_lets_a_trial_go_on(
+    shared: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def main() -> None:
+        async with host_of(shared.address, tmp_path) as host, host.following():
+            await host.writer.set("/t/a", b"bad-health")
+            await host.report(lambda report: "health check" in report.problem)
+            monkeypatch.setattr(probation, "PATIENCE_S", 0.5)  # The trial shortens its patience to this.
+            async with host.trial({"/t/a": b"2"}) as pusher:
+                answer = await host.ask(pusher, TrialStep.CHECK)
+                assert (answer.verdict, answer.was_failing, host.has()) == (Verdict.PASSED, False, "1")
+
+    run(main, "asyncio")
+
+
 def test_a_host_goes_back_from_a_bad_edit_also_after_a_restart_and_keeps_a_bad_push(
     address: str, folder: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -135,11 +135,20 @@ class TrialResponder:
             return Event.NOT_PASSED
         await self._tracker.sync()
         self._applier.want_health_check()
-        problem = await self._tracker.apply_path()
+        problem = await self._apply_path_or_go_back()
         # The service runs on after PATH was deleted. Its own problem would come last.
         only_lacks_path = self._applier.files is not None and problem.endswith(IS_MISSING)
-        trial.was_failing = _is_failure(problem) and not (only_lacks_path or self._tracker.is_going_back)
+        trial.was_failing = _is_failure(problem) and not only_lacks_path
         return self._judge(trial, await self._tracker.check(_offered(offer)))
+
+    async def _apply_path_or_go_back(self) -> str:
+        """Return the problem, once the host has left any edit that fails. Other hosts' waves count on this one."""
+        problem = await self._tracker.apply_path()
+        while self._tracker.is_going_back and not self._is_turn_gone():
+            await self._tracker.wait()
+            problem = await self._tracker.apply_path()
+        # The attempt that decides to go back leaves the switch to the next one.
+        return await self._tracker.apply_path() if problem and self._tracker.is_due else problem
 
     async def _try_offer(self, trial: _JoinedTrial) -> Event:
         if (offer := await self._read_offer(trial)) is None:
