@@ -152,7 +152,7 @@ class WriteApi:
         )
         for _ in range(_CREATE_TRIES_MAX):
             await client.sync()  # The parent's ACL must be current too, because another server may just have closed it.
-            parents = single.missing_parents(self._app.trees.current_record, wanted, bytes_max)
+            parents = single.missing_parents(self._app.current_record, wanted, bytes_max)
             topmost = parents[0] if parents else wanted
             try:
                 acl = await self._acl_for_create(request, given, client, topmost)
@@ -174,7 +174,7 @@ class WriteApi:
         try:
             return await new_acls.acl_below(client, parent.decode())
         except new_acls.AclNeededError as error:
-            record = self._app.trees.current_record(parent)
+            record = self._app.current_record(parent)
             if record and not self._app.reader(request).access.has_permission(CREATE, acl_of(record)):
                 raise NoAuthError(path) from None
             raise single.ConflictError(f"{path} needs an ACL of its own, because {error.reason}") from None
@@ -187,7 +187,7 @@ class WriteApi:
         client, user = await self._app.client(request)
         given = await parameters.body(request)
         path = parameters.text_path(given)
-        parent = single.nearest_existing(self._app.trees.current_record, path, self._app.frame_bytes_max)
+        parent = single.nearest_existing(self._app.current_record, path, self._app.frame_bytes_max)
         acl, needs_acl = await self._default_acl_below(client, parent)
         preview = {
             "parent": parent,
