@@ -121,7 +121,7 @@ async def live_web_ui(directory: Path, **settings: Any) -> AsyncIterator[LiveWeb
         service.view.reporters |= REPORTERS
         opened = factory.for_server(service)
         assert opened.app.live is not None
-        await nursery.start(opened.app.live.sessions.run)
+        nursery.start_soon(opened.app.live.sessions.run)
         nursery.start_soon(opened.app.live.storage_sessions.run)
         port = service.address[1]
         async with connect(f"127.0.0.1:{port}") as client:

@@ -5,6 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 import trio
+from trio.testing import wait_all_tasks_blocked
 
 from tests.waiting import until
 from tests.web.in_process import OWNER, live_web_ui
@@ -41,6 +42,24 @@ async def test_a_znode_that_was_made_anew_is_not_taken_for_the_one_that_was_read
 
         assert (await client.get("/a"))[0] == b"somebody else's"
         assert (await client.get_acl("/a"))[0] == OPEN_ACL
+
+
+async def test_the_first_write_may_come_before_the_task_of_the_sessions(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    run, is_asked = sessions.UserSessions.run, trio.Event()
+
+    async def run_late(self: sessions.UserSessions) -> None:
+        await is_asked.wait()
+        await wait_all_tasks_blocked()
+        await run(self)
+
+    monkeypatch.setattr(sessions.UserSessions, "run", run_late)
+    async with live_web_ui(tmp_path / "data") as live:
+        await live.client.create("/a")
+        is_asked.set()
+        await live.browser().order("set", path="/a", version=0, data=b"new")
+        assert (await live.client.get("/a"))[0] == b"new"
 
 
 async def test_acls_of_a_subtree_are_changed_only_if_nobody_was_quicker(tmp_path: Path) -> None:
