@@ -8,7 +8,7 @@ import trio
 from trio.testing import MockClock, wait_all_tasks_blocked
 
 from zkstore.net.http.messages import HttpError
-from zkstore.net.http.slots import GRACE_S, LONG_GRACE_S, Slot, Slots
+from zkstore.net.http.slots import GRACE_S, LONG_GRACE_S, SHORT_GRACE_S, Slot, Slots
 
 pytestmark = pytest.mark.trio
 
@@ -21,9 +21,12 @@ class Client:
 
 
 async def filled(*addresses: str) -> tuple[Slots, list[Slot]]:
-    """Return a full port, whose clients are all silent."""
+    """Return a full port, whose clients have all fallen silent."""
     slots = Slots(len(addresses))
-    return slots, [await slots.take(address, Client(number / 1000)) for number, address in enumerate(addresses)]
+    taken = [await slots.take(address, Client(number / 1000)) for number, address in enumerate(addresses)]
+    for slot in taken:
+        slot.has_spoken = True
+    return slots, taken
 
 
 def closed(taken: list[Slot]) -> list[int]:
@@ -42,6 +45,14 @@ async def test_a_client_has_some_seconds_before_it_is_evicted(autojump_clock: Mo
     await slots.take("a", Client())
     assert closed(taken) == [0]
     assert trio.current_time() == pytest.approx(GRACE_S, abs=0.05)
+
+
+async def test_a_client_that_has_never_sent_a_byte_makes_room_sooner(autojump_clock: MockClock) -> None:
+    slots, taken = await filled(*"aaaa")
+    taken[2].has_spoken = False
+    await slots.take("a", Client())
+    assert closed(taken) == [2]
+    assert trio.current_time() == pytest.approx(SHORT_GRACE_S, abs=0.05)
 
 
 async def test_a_client_that_reads_a_response_has_longer(autojump_clock: MockClock) -> None:
