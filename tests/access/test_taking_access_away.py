@@ -176,7 +176,7 @@ ROWS: Final[dict[Callable[[Site], Holder], str]] = {
     intermediate: "a certificate",
     authority: "an authority",
     principal: "a Kerberos principal",
-    owners_link: "the login link",
+    owners_link: "the link from `zkstore link`",
 }
 
 
